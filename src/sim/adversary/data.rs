@@ -51,8 +51,10 @@ impl DataAdversary {
         };
         let seed = Random::derive(seed, "data adversary").secret();
         let crypto = config.crypto.clone();
+        // The replica starts without stored items, so there are no corrupted ones to report.
         let (mut replica, _) =
             Replica::restore(crypto, identity, config.community, *seed, clocks, []);
+        // The adversary follows no ledger, so its list of authors never changes.
         replica.set_policy(
             clocks,
             DataPolicy::fixed(config.members.iter().copied().chain([identity.id()]), quota),
@@ -127,8 +129,9 @@ impl DataAdversary {
     }
 
     /// Calls `f` on the replica, and acts as its host until it is idle: storage is a map in memory,
-    /// on which writes and loads complete at once. Returns the messages to send, after the attack
-    /// has tampered with them.
+    /// on which writes and loads complete at once. There is thus nothing to flush, and no
+    /// application to notify. Returns the messages to send, after the attack has tampered with
+    /// them.
     pub(super) fn drive_replica(
         &mut self,
         now: Instant,

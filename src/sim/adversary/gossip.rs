@@ -1,4 +1,8 @@
 //! Simulated attacks on the gossip of HEADs and on Plumtree broadcast.
+//!
+//! A *HEAD* is a member's signed status report, of which every bot keeps the newest. *Plumtree*
+//! pushes posts along a spanning tree, and announces their ids on the other links with IHAVE
+//! messages, so that a neighbour can request those that it lacks.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -50,14 +54,17 @@ impl GossipAdversary {
     ) -> Self {
         let offset_ms = match attack {
             Attack::ClockOffset { days } => i64::from(days) * DAY_MS,
-            // The clone started a minute after the original.
+            // HEADs are ordered by incarnation, which is derived from the wall clock at the start
+            // (H-1, H-2). Peers would drop the clone's HEADs if they were older than the
+            // original's. A later start makes them newer, which the original must detect (H-8).
             Attack::DuplicateIdentity { .. } => 60_000,
             _ => 0,
         };
         let wall = UnixMillis(config.wall_clock.0.saturating_add_signed(offset_ms));
         let clocks = Now { instant: now, wall };
 
-        // The adversary signs and relays HEADs like any member, but with that wall clock.
+        // The adversary signs and relays HEADs like any member, but with that wall clock. It stores
+        // nothing, so it has no state of an earlier run to pass (`None`).
         let seed = Random::derive(seed, "gossip").secret();
         let mut heads = Heads::new(
             config.crypto.clone(),
@@ -68,6 +75,7 @@ impl GossipAdversary {
             None,
         );
         let members: Arc<[BotId]> = config.members.iter().copied().collect();
+        // Without a ledger, a HEAD identifies the membership by a hash of the member list.
         heads.set_members(clocks, Epoch::of_list(&*members), members);
         if let Ok(info) = BotInfo::new("adversary", config.addresses.clone()).to_bytes() {
             heads.set_info_bytes(clocks, info);

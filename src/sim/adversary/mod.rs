@@ -192,15 +192,18 @@ pub struct Adversary {
     /// Two post signers with the same key and sequence counter, with which the adversary signs
     /// conflicting posts under one id.
     sequencers: [PostSequencer; 2],
+    /// The latest post that was received from each author, to recognise duplicates.
     cursors: DeliveryCursors,
     received: VecDeque<Post>,
     rng: Random,
+    /// The state of each link, which is `None` while its dial is under way.
     links: BTreeMap<LinkId, Option<AdversaryLink>>,
     gossip: GossipAdversary,
     data: DataAdversary,
     dial_targets: Vec<AdversaryDialTarget>,
     last_link_id: u64,
     started: Instant,
+    /// When `run_attack` is next due, or `None` if the attack only reacts to messages.
     tick_at: Option<Instant>,
     actions: VecDeque<Action>,
     /// The received posts and closed links that the host has yet to add to its history.
@@ -219,6 +222,7 @@ impl Adversary {
             capabilities: config.capabilities,
             ..PeerParams::default()
         };
+        // `with_params` fails only if the credentials are too long, and the default has none.
         let handshake_config =
             LinkConfig::new_with_crypto(config.crypto.clone(), identity, config.community)
                 .with_prefer_aes(config.prefer_aes)
@@ -442,7 +446,8 @@ impl Adversary {
                     self.handle_link_up(now, id);
                 }
                 LinkStep::Open => {
-                    // Only the dialling side gets this step. It has sent all of its handshake.
+                    // Only the dialling side gets this step. It has sent all of its handshake, so a
+                    // silent adversary can stop sending. `flush` decides that for the other side.
                     state.muted = true;
                     self.handle_link_up(now, id);
                 }
@@ -498,8 +503,8 @@ impl Adversary {
             return Output::Do(action);
         }
 
-        // Wake at the earliest deadline of any part. Only the links run on the adversary's own
-        // clock.
+        // The links run on the adversary's own clock, which `FastClock` speeds up, so their
+        // deadlines must be converted. All others are already in the host's time.
         let links = self
             .links
             .values()
@@ -605,6 +610,8 @@ impl Adversary {
     /// Records a received post if it is new, and relays it unless the attack prevents that.
     fn handle_post(&mut self, now: Instant, from: LinkId, post: Post) {
         let id = post.id();
+        // The adversary's own posts can come back from its peers, and count as duplicates. Plumtree
+        // must see duplicates too, because it prunes the links that bring them.
         let is_new = id.author != self.handshake_config.id() && self.cursors.advance(id);
         let forwarded = self.gossip.handle_post(now, from, &post, is_new);
         if !is_new {
