@@ -126,7 +126,8 @@ impl Sim {
                 .join(name, sponsor.invite_as(InvitedRole::Voter).await?)
                 .await;
 
-            // Wait for the proposal to admit the bot, and have everybody vote on it once.
+            // The sponsor's invitation counts as its yes (M-61), so only the others have to vote.
+            // They can do so once the applicant has learned the number of the proposal.
             let mut has_voted = false;
             while !bot.status().await?.is_member {
                 if let Some(number) = bot.status().await?.joining.and_then(|state| state.proposal)

@@ -54,6 +54,8 @@ impl SimFailure {
         journal: &Journal,
     ) -> Self {
         let mut replay = String::new();
+        // A script contains a seed. The seed variable is needed only if there is no script, or if
+        // the test has run with another seed.
         let script_has_seed = journal.script.as_ref().is_some_and(|(own, _)| *own == seed);
         if !script_has_seed {
             replay += &format!("{SEED_VARIABLE}={seed} ");

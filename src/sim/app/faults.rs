@@ -49,7 +49,7 @@ impl Sim {
         match fault {
             Fault::Partition => {
                 // A partition replaces the previous one, so list the bots that were cut off earlier
-                // too.
+                // too. The second group is empty, because the unlisted bots form one anyway.
                 let mut cut_off = self.world().faults.cut_off.clone();
                 cut_off.retain(|other| other.id() != bot.id());
                 cut_off.push(bot.clone());
@@ -93,6 +93,7 @@ impl Sim {
             Fault::SetDrift { per_mille } => {
                 let text = format!("monotonic clock drifts by {per_mille} ms per second");
                 self.disturb(bot, text, |net, bot| {
+                    // The network takes parts per million.
                     net.set_drift(bot, i32::from(per_mille) * 1000)
                 });
             }

@@ -155,6 +155,7 @@ impl Journal {
             let shape = match (line.from.as_deref().and_then(lane), lane(&line.bot)) {
                 (Some(from), Some(to)) if from != to => format!("B{from}->>B{to}"),
                 (_, Some(bot)) => format!("Note over B{bot}"),
+                // A line about the network has no bot, and spans all lanes.
                 (_, None) => format!("Note over B0,B{}", names.len().saturating_sub(1)),
             };
             let text = escape(line.text.trim_end());

@@ -173,6 +173,8 @@ impl Sim {
             if let Some(waker) = test_woken.take() {
                 self.world().set_test_running(true);
                 if let Poll::Ready(output) = test.as_mut().poll(&mut Context::from_waker(&waker)) {
+                    // The test's last actions may have violated an invariant. Process what they
+                    // have caused before reporting success.
                     self.dispatch();
                     return self.world().failure().map_or(Ok(output), Err);
                 }

@@ -86,12 +86,15 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut net = Network::new(seed);
+        // Hashing every output and splitting reads test only the library, and would slow down the
+        // tests of applications.
         net.enable_fast_mode();
         net.set_default_path(PathConfig::new(Latency::Uniform {
             min_ms: 5,
             max_ms: 50,
         }));
         net.set_disk_latency(Duration::from_millis(2));
+        // Queue responses and events for the applications, instead of keeping a history.
         net.observations.attach_sim();
 
         Self {
@@ -153,6 +156,8 @@ impl World {
         let node = self.net.open_node(BotRef(index), options)?;
 
         let (handle, mut driver) = client::channel(&node);
+        // A task may call `Bot::spawn` at any time. The new task waits in this channel until
+        // `submit_requests_of` moves it to the task queue.
         let (spawner, spawned) = mpsc::channel();
         driver.set_spawner(move |task| drop(spawner.send(task)));
         let process = Process {
