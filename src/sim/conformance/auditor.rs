@@ -1,4 +1,8 @@
 //! The monitors with which the conformance check compares a host's inputs with its node's actions.
+//!
+//! A *slot* is the numbered storage of one bot, and a *snapshot* is a slot that holds a copy of
+//! another. An *obligation* is an input or a poll that the host owes its node. One that stays open
+//! for longer than `GRACE_PERIOD` is a defect.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
@@ -182,9 +186,11 @@ impl Observations {
         let is_snapshot = self.snapshots.contains(&slot);
         let is_mark = |key: &[u8]| [LEDGER_RESTORED_KEY, DATA_RESTORED_KEY].contains(&key);
         let differs = |key: &&Bytes| match (expected.get(*key), found.get(*key)) {
-            // A host may notice that its storage is a copy.
+            // A host may notice that its storage is a copy. It then adds the marks that tell the
+            // node that its state was restored, although the node never wrote them.
             (None, Some(_)) if is_snapshot && is_mark(key) => false,
-            // A host may pass a placeholder for the value of a blob.
+            // A blob is a large value that the node loads on demand. At a start it needs only the
+            // key, so a host may pass a placeholder for the value.
             (Some(_), Some(_)) if key.starts_with(BLOB_PREFIX.as_bytes()) => false,
             (expected, found) => expected != found,
         };
@@ -232,10 +238,13 @@ impl Observations {
             .or_insert(overdue_at);
 
         match input {
+            // An early timeout is allowed, but the host still owes one at the deadline.
             Input::Timeout if account.wake_at.is_some_and(|at| at <= now) => {
                 account.wake_at = None;
                 account.overdue_at.remove(&Obligation::Timeout);
             }
+            // A channel binding identifies the TLS session of a stream, and is `None` without TLS.
+            // Both ends must report the same one, so keep them to explain a failed handshake.
             Input::Accepted(binding) => self.accepted_bindings.push(*binding),
             Input::Dialled(link, binding) => {
                 account.overdue_at.remove(&Obligation::Dial(*link));
@@ -283,7 +292,8 @@ impl Observations {
             }
             Output::Do(Action::Send { link, bytes }) => {
                 // The first bytes on a dialled link are its CONNECT frame. The ephemeral key in it
-                // is derived from the seed.
+                // is derived from the random seed that the host passes at each start, so a repeated
+                // key reveals a repeated seed.
                 if account.fresh_links.remove(link)
                     && let Some(key) = bytes.get(EPHEMERAL_KEY)
                     && !self.ephemeral_keys.insert(Bytes::copy_from_slice(key))
@@ -296,6 +306,7 @@ impl Observations {
             }
             Output::Do(Action::Persist { id, item }) => {
                 account.last_write = id.0;
+                // An empty value is a deletion.
                 let value = Some(item.value.clone()).filter(|value| !value.is_empty());
                 // A load that is still unanswered may return the earlier value or this one.
                 for answers in account.loads.get_mut(&item.key).into_iter().flatten() {

@@ -158,7 +158,8 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     }
     check.step("waiting for a timer", founder.sleep(20 * TICK))?;
 
-    // A second bot adds streams. Large values add backpressure and loads.
+    // A second bot tests the streams. Large values fill a link's send window, which tests
+    // backpressure, and are not kept in memory, which tests loads.
     let invitation = check.step("inviting a bot", founder.invite())?;
     let start = Start::Join {
         invitation: Box::new(
