@@ -72,7 +72,7 @@ generators! {
     Input => |u| input(u)?;
 }
 
-/// Returns one of the stable inputs. The hidden ones are reached through requests.
+/// Returns an input of any kind.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
     Ok(match u.int_in_range(0..=14)? {
         0 => Input::Timeout,
@@ -87,6 +87,7 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
         6 => Input::Failed(u.arbitrary()?, u.arbitrary()?),
         7 => Input::Persisted(u.arbitrary()?),
         8 => {
+            // The node loads only keys with this prefix, which a fuzzer would rarely guess.
             let key = [u.choose(&[BLOB_PREFIX, ""])?.as_bytes(), u.arbitrary()?].concat();
             let value: Option<Vec<u8>> = u.arbitrary()?;
             Input::Loaded(key.into(), value.map(Bytes::from))
@@ -166,6 +167,7 @@ pub(super) fn text(u: &mut Unstructured<'_>) -> Result<String> {
     Ok("x".repeat(offset) + &piece.repeat(*u.choose(&[0, 1, 2, 16, 300])?))
 }
 
+/// Returns a JSON value with at most `depth` levels of arrays and objects, so 0 yields a scalar.
 pub(super) fn json_value(u: &mut Unstructured<'_>, depth: u8) -> Result<Value> {
     let items = |u: &mut Unstructured<'_>| -> Result<Vec<Value>> {
         (0..u.int_in_range(0..=4)?)

@@ -67,10 +67,11 @@ impl HostileHost {
             } else {
                 sim.fixed_community(NAMES).await
             };
-            // The invariants assume that hosts keep their contract.
+            // The invariants assume that hosts keep their contract, so do not check them here.
             sim.distrust(&ann);
             sim.distrust(&bob);
 
+            // Ann, on host 0, is the node under test, and Bob is its peer.
             let call = |node: &mut Node, now, call: &NodeCall| match call {
                 // An input may be rejected.
                 NodeCall::Input(input) => drop(node.handle(now, input.clone())),
@@ -130,7 +131,9 @@ impl HostileHost {
 /// Gives a node some state for the calls to act on. Any of it may fail after a hostile call.
 async fn application(bot: Bot) -> Result<(), Error> {
     let small = Json::NULL;
+    // A value above 1 KiB is stored as a blob, which the node has to load from its host.
     let large = Json::encode(&"x".repeat(2_000))?;
+    // The subscriptions are never read. They are kept only so that they stay open.
     let _streams = (
         bot.events(),
         bot.inbox::<Json>(),

@@ -185,7 +185,8 @@ impl HostileMember {
         Ok(deliveries)
     }
 
-    /// Performs the steps, and adds the values that the member sends to `sent`.
+    /// Performs the steps, and adds the values that the member sends to `sent`. `observer` is told
+    /// of each value that the application decodes or fails to decode.
     fn attack<F>(
         &self,
         application: impl FnOnce(Bot) -> F,
@@ -197,6 +198,7 @@ impl HostileMember {
     {
         Sim::try_run(0, async |sim| {
             let [victim, mut member] = sim.fixed_community([VICTIM, "attacker"]).await;
+            // The invariants must hold at the victim, but not at a member that breaks the protocol.
             sim.distrust(&member);
             let targets = RequestTargets::observe(&sim);
             sim.launch(&victim, application(victim.observed_by(observer)));

@@ -54,6 +54,8 @@ impl ValueSeed {
 
 /// Changes one part of `value`, and mostly keeps that part's JSON type.
 fn mutate(u: &mut Unstructured<'_>, value: &mut Value) -> Result<()> {
+    // Occasionally ignore the type. The last argument of `json_value` limits the nesting: 1 allows
+    // a flat array or object, and 0 only a scalar.
     if u.ratio(1, 16)? {
         *value = json_value(u, 1)?;
         return Ok(());
@@ -69,7 +71,8 @@ fn mutate(u: &mut Unstructured<'_>, value: &mut Value) -> Result<()> {
         Value::String(old) if u.ratio(1, 4)? => old.push_str(&text(u)?),
         Value::String(old) => *old = text(u)?,
 
-        // In a container, either change the structure or descend into one element.
+        // A changed structure is more often rejected when it is decoded, and then never reaches the
+        // handler. Most changes to a container therefore go to one of its elements.
         Value::Array(items) if items.is_empty() => items.push(json_value(u, 0)?),
         Value::Array(items) => {
             let index = u.choose_index(items.len())?;

@@ -90,7 +90,7 @@ impl RequestTargets {
             let known = target.and_then(|target| target.get(name));
             match (name, known, &mut *value) {
                 ("member" | "to", ..) => *value = member.into(),
-                // The first proposals of a community.
+                // Proposals are numbered from 1, so only a small number is likely to name one.
                 ("proposal", ..) => *value = alloc::format!("{}", selector % 4).into(),
                 // These are rarely valid by chance, and an invalid one keeps the request from
                 // reaching the other member. Half of the selectors therefore clear them.
@@ -104,10 +104,12 @@ impl RequestTargets {
                         key.clear();
                     }
                     key.insert_str(0, prefix);
+                    // An empty key is invalid.
                     if key.is_empty() {
                         key.push('k');
                     }
                 }
+                // The target may be the pattern of a subscription. Make a topic that matches it.
                 ("topic", Some(Value::Text(pattern)), Value::Text(topic)) => {
                     *topic = match pattern.strip_suffix('*') {
                         Some(prefix) => [prefix, topic].concat(),
