@@ -86,6 +86,8 @@ impl Group {
         Ok(())
     }
 
+    /// Checks that open links connect the whole group, directly or through other bots, and that no
+    /// bot has writes or posts under way.
     pub(super) fn check_recovered(&self, net: &Network, subjects: &Subjects) -> Verdict {
         let bots = self.bots();
         let Some(&first) = bots.first() else {
@@ -98,6 +100,8 @@ impl Group {
             net.node(BotRef(from)).peers().iter().any(is_link)
         });
 
+        // A post is pending until it has been sent on a link. A bot that is alone has no link, so
+        // its posts cannot be waited for.
         for &bot in &bots {
             let problem = if !connected.contains(&bot) {
                 format!("is not connected to {}", subjects.name(first))

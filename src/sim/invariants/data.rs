@@ -4,6 +4,11 @@
 //! supersede which, and on whose disks each is certain to be. From these it derives what a settled
 //! bot may read. Where it cannot know, it allows more: a write that was not confirmed may or may
 //! not have happened, and either of two concurrent writes may win.
+//!
+//! A write is *held* by a bot if it is certain to be on that bot's disk. A *group* is a set of
+//! running members that can reach each other. A *blob* is a large value that is stored apart from
+//! its entry, which has only its hash. A *disturbance* is the beginning or end of a fault, or a
+//! start or stop of a bot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -56,7 +61,9 @@ impl Slot {
             None => return Ok(None),
             Some(Value::Inline(bytes)) => bytes,
             Some(Value::Blob { hash, .. }) => {
-                // The newest copy of a blob is in the node's postponed writes, or else on its disk.
+                // A node postpones some writes before it passes them to its host. The newest copy
+                // of a blob is among those, or else on the disk. A torn write may have damaged it,
+                // so check its hash.
                 let load = |source: &usize| {
                     let node = net.node(BotRef(*source));
                     let key = node.blob_key(&hash)?;
@@ -114,7 +121,8 @@ pub(super) struct DataModel {
     damaged: BTreeSet<usize>,
     /// The latest wall clock of any write. An entry from the future is refused (E-6).
     latest_write: UnixMillis,
-    /// `true` after a request that can void entries.
+    /// `true` after a request that can invalidate confirmed writes, such as a removal with a
+    /// cutoff. The model does not follow that, so it checks no reads from then on.
     is_in_doubt: bool,
 }
 
@@ -208,6 +216,7 @@ impl DataModel {
                 let can_expire = put.ttl_ms.is_some() || put.expires_at.is_some();
                 return Some(self.write(net, bot, slot, Some(put.value.clone()), can_expire));
             }
+            // The model does not follow counters.
             Request::Delete(delete) if delete.kind != MergeKind::Counter => {
                 let slot = slot(delete.kind, &delete.namespace, &delete.key, None);
                 return Some(self.write(net, bot, slot, None, false));
@@ -436,7 +445,8 @@ impl SlotHistory {
     /// Returns the writes that can determine the value: those that no held write supersedes.
     fn candidates(&self, now: Instant, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
         // A held write beats all that are clearly earlier. That is no longer certain once a
-        // deletion or an expiring write is old enough to have been garbage-collected.
+        // deletion or an expiring write is old enough to have been garbage-collected. A write whose
+        // time is unknown is assumed to be as old as the simulation.
         let may_be_collected = |write: &Write| {
             (write.value.is_none() || write.can_expire)
                 && write.at.unwrap_or(Instant::ZERO) + RETENTION <= now

@@ -37,7 +37,7 @@ pub(super) struct LedgerModel {
     /// The bot and the change of each request to propose, which can be a yes vote too (M-63).
     proposed: Vec<(usize, ProposedChange)>,
     /// The bot and the role of each request to invite, which is a yes vote on the admission of
-    /// whoever redeems the invitation (M-52).
+    /// whoever redeems the invitation (M-61).
     invited: Vec<(usize, MemberRole)>,
     /// When each bot executed the removal of each key. A crash can lose that block, so this covers
     /// only the bot's current run.
@@ -67,6 +67,7 @@ impl LedgerModel {
         match seen {
             // Record what the owner has asked for, so that `check_votes` can justify each yes.
             SimObservation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
+                // A proposal is named by its number, or by a full id that starts with its number.
                 let number = vote.proposal.trim_start_matches('#').split(':').next();
                 if let Some(number) = number.and_then(|number| number.parse().ok()) {
                     self.yes_votes.insert((bot, number));
@@ -80,6 +81,7 @@ impl LedgerModel {
                     InvitedRole::Voter => MemberRole::Voter,
                     InvitedRole::Learner => MemberRole::Learner,
                     InvitedRole::Reader => MemberRole::Reader,
+                    // This invitation admits nobody, so it is not a vote.
                     InvitedRole::Rejoin => return Ok(()),
                 };
                 self.invited.push((bot, role));
@@ -214,8 +216,9 @@ impl LedgerModel {
         let proposal = api::text::describe_proposal(ledger, &decision.proposal, Some(decision));
         let number = proposal.number;
 
-        // The author is exempt. Any other voter must have been told to vote yes, to invite a bot
-        // with that role (M-52), or to propose the same change (M-63).
+        // The author is exempt, because the command to propose includes a yes. Any other voter must
+        // have been told to vote yes, to invite a bot with that role (M-61), or to propose the same
+        // change (M-63).
         let voters = proposal
             .yes
             .iter()
@@ -241,7 +244,8 @@ impl LedgerModel {
     }
 }
 
-/// Returns `true` if an owner who proposes `change` asks for `subject`, apart from the cutoff.
+/// Returns `true` if an owner who proposes `change` asks for `subject`. The cutoff, the time after
+/// which a removed or demoted member's entries are void, is not compared.
 fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
     // An owner names a member by its name, or by a prefix of its id.
     let denotes = |text: &str, bot: &api::NamedBot| {
@@ -259,6 +263,7 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
         ) => {
             let is_wanted_role = match wanted {
                 Some(wanted) => wanted == role,
+                // The default is a learner or a reader. No bot gets a vote by default.
                 None => *role != MemberRole::Voter,
             };
             *key == bot.id && is_wanted_role

@@ -1,4 +1,7 @@
 //! The invariants about the life cycle and the rate limit of a link.
+//!
+//! A *member link* is one between two members. A bot has at most one with each peer, and only such
+//! links carry posts.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -36,7 +39,8 @@ struct BotLinks {
 #[derive(Default)]
 pub(super) struct LinkModel {
     bots: BTreeMap<usize, BotLinks>,
-    /// The number of requests for a permanent link, on all bots.
+    /// The number of requests for a permanent link, on all bots. `check_degree` allows one more
+    /// link for each.
     pub(super) pinned: usize,
 }
 
@@ -90,8 +94,8 @@ impl LinkModel {
                     return inconsistent(format!("closed {link:?} twice"));
                 }
             }
-            // A post is delivered only once its cursor is durable. Its link may have closed by
-            // then, which is no violation.
+            // A post is delivered only once the bot has durably recorded its position in its
+            // author's sequence. Its link may have closed by then, which is no violation.
             Event::Broadcast(PostDelivery::Post(_, link)) if !links.closed.contains(link) => {
                 let Some(state) = links.open.get_mut(link) else {
                     return inconsistent(format!("got a post on the unopened {link:?}"));

@@ -1,4 +1,8 @@
 //! The invariants about the overlay and HEADs, which hold some time after the last fault.
+//!
+//! A *HEAD* is a member's signed status report. Each bot signs one about every five minutes, and
+//! keeps the newest of every member. A *target* is a member with which a bot has chosen to keep a
+//! link.
 
 use alloc::format;
 use core::time::Duration;
@@ -30,9 +34,10 @@ pub(super) fn check_heads(net: &Network, subjects: &Subjects, bots: &[usize]) ->
         };
         for &bot in bots {
             let seen = age(bot, author);
-            // A bot may lag behind a HEAD that is still propagating. Bots that have started
-            // together sign together, so that can be true of all HEADs at once. The copy that the
-            // bot has must then at least be younger than the last fault.
+            // `seen` and `own` are ages, so a much greater `seen` means an earlier HEAD. A bot may
+            // lag behind a HEAD that is still propagating. Bots that have started together sign
+            // together, so that can be true of all HEADs at once. The copy that the bot has must
+            // then at least be younger than the last fault, which is `REPAIR_TIME` or more ago.
             let is_outdated = |seen| {
                 seen > own + HEAD_PROPAGATION && (own > HEAD_PROPAGATION || seen >= REPAIR_TIME)
             };

@@ -317,6 +317,8 @@ impl PostModel {
             // link opened, or after the members changed, may have arrived before that, and need not
             // have been forwarded.
             let from = since.max(self.members_changed_at) + MAX_DELIVERY_DELAY;
+            // A post that may still be in transit is not lost yet. Nor does the peer accept its own
+            // posts from the broadcast.
             let is_lost = |(at, id): &&(Instant, PostId)| {
                 let is_due = from < *at && *at + MAX_TRANSIT_TIME <= net.now();
                 is_due

@@ -1,4 +1,8 @@
 //! The invariants about the posts that one bot delivers to its application's subscriptions.
+//!
+//! A bot *accepts* a post when it comes out of the broadcast, and then *owes* it to each matching
+//! subscription. A *gap* is a number of one author's posts that the bot has skipped, which it must
+//! report to every subscription. A *run* lasts from one start of the bot to the next.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
