@@ -84,6 +84,7 @@ impl Monitor for NodeContract {
             }
             Output::Do(Action::Stopped) => {
                 assert!(!state.has_stopped, "the node has stopped twice");
+                // Writes become durable in order, so confirming the last one confirms all.
                 let is_durable = state.last_durable >= state.last_write;
                 assert!(is_durable, "stopped before its writes were durable");
                 state.has_stopped = true;

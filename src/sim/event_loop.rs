@@ -1,4 +1,8 @@
 //! The discrete-event loop, which feeds inputs to nodes and executes their actions.
+//!
+//! A *stream* is a simulated connection. Its two *sides*, 0 and 1, each have an end at a host and a
+//! pipe for the bytes that they write. To *drain* a bot is to poll it and execute its actions until
+//! it is idle.
 
 use bytes::Bytes;
 
@@ -213,7 +217,8 @@ impl Network {
             }
             self.feed_bytes(to, rest);
 
-            // The delivery has made room in the socket buffer for writes that were waiting.
+            // The delivery has made room in the socket buffer for writes that were waiting. There
+            // are no new bytes to add to them (`None`).
             let has_backlog = |stream: &Stream| stream.pipes[side].has_backlog();
             if self.streams.get(index).is_some_and(has_backlog)
                 && let Some(writer) = self.pump(index, side, None)
@@ -356,6 +361,8 @@ impl Network {
                 Some(Actor::Adversary(adversary)) => {
                     let events = core::mem::take(&mut adversary.events);
                     let output = adversary.poll();
+                    // An adversary has no monitor, so its events go directly into the host's
+                    // history. Under a `Sim`, no history is kept.
                     if !self.observations.has_sim() {
                         let timed = events.into_iter().map(|event| (self.now, event));
                         self.hosts[bot].cold.events.extend(timed);
@@ -401,7 +408,7 @@ impl Network {
                 let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;
                 };
-                // The caller is already draining the writer.
+                // `pump` returns the bot that must be drained, which the caller is already doing.
                 let _ = self.pump(index, side, Some(bytes));
             }
             Action::CloseLink { link } => self.close_link(bot, link),

@@ -149,6 +149,7 @@ impl Network {
                 AddressRoute::Refused | AddressRoute::Unreachable => false,
             });
 
+        // Nothing tells a host that its packets are lost, so it retries until the node gives up.
         let is_lost = |one: &String| self.route_from(bot, one) == AddressRoute::Unreachable;
         if winner.is_none() && addresses.iter().any(is_lost) {
             return self.continue_dial(bot, self.now + RETRY_INTERVAL, link, addresses);
@@ -159,6 +160,7 @@ impl Network {
                 let mut path = LinkPath::new("sim");
                 path.address = Some(address.to_string());
                 self.input(bot, Input::Path(link, path));
+                // A simulated stream has no TLS session to bind the handshake to.
                 Input::Dialled(link, ChannelBinding::None)
             }
             (None, Some(first)) => Input::Failed(link, format!("{first} refused the connection")),

@@ -99,6 +99,7 @@ where
     // make a step needless when it is too late to delete it. These flags give each step a second
     // chance: they start as `true`, and are shrunk last.
     let is_kept = alloc::vec![proptest::bool::weighted(1.0); MAX_STEPS];
+    // The seed is not shrunk: a smaller one yields a different run, not a simpler one.
     (any::<u32>().no_shrink(), steps, is_kept)
         .prop_map(|(seed, steps, is_kept)| Script {
             seed: seed.into(),
