@@ -253,6 +253,7 @@ impl Broadcast {
         let (saved_next_seq, cursors) = persist::read(&identity.id(), items)?;
         let counter = PostCounter {
             incarnation,
+            // Posts are numbered from 1, because 0 in a HEAD means that there is none.
             next_seq: saved_next_seq.unwrap_or(1),
         };
         let mut broadcast = Self {
@@ -262,6 +263,7 @@ impl Broadcast {
                 crypto.clone(),
                 identity,
                 community,
+                // The set of members, which is empty until `set_members` is called.
                 Arc::default(),
                 counter,
                 cursors,
@@ -344,6 +346,9 @@ impl Broadcast {
 
                 // A post that was delivered before a restart is not in the cache, so Plumtree
                 // requests it when a neighbour announces it. That copy must not prune the link.
+                // `classify` has not verified it, and the message id depends only on the signature.
+                // Without the check here, a forged duplicate could carry the signature of a missing
+                // post and stop the requests for that.
                 let was_requested =
                     verdict == PostVerdict::Duplicate && self.plumtree.is_missing(message_id);
                 if was_requested && self.sequencer.verify(&post) {
@@ -450,7 +455,8 @@ impl Broadcast {
         }
 
         // S-7.6: calls to all members have a rate limit of their own, and every envelope counts
-        // towards its author's limit for posts. One above a limit is still marked as seen.
+        // towards its author's limit for posts. An envelope above a limit is still marked as seen,
+        // so that its further copies are dropped as replays.
         let within_broadcast_rate = self.envelopes.mark_seen(now, envelope);
         let len = envelope.message().len();
         let within_limits = within_broadcast_rate
@@ -458,6 +464,7 @@ impl Broadcast {
         if !within_limits {
             debug!(?link, %from, "dropping envelope: author exceeds rate limit");
             self.stats.rate_limited += 1;
+            // Otherwise Plumtree would request the envelope when a neighbour announces it.
             self.plumtree.ignore(now, message_id);
             return Ok(());
         }

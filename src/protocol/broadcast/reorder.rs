@@ -1,5 +1,6 @@
 //! The reorder buffer, which releases each author's posts in order (P-7). Every post that a cursor
-//! passes without delivering it is reported in a gap (P-19).
+//! passes without delivering it is reported in a gap (P-19). The field `gaps` is about an earlier
+//! stage: it holds the authors whose missing posts are still awaited.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -227,7 +228,8 @@ impl ReorderBuffer {
         }
 
         // A post that precedes a buffered one is among those awaited. Its arrival is progress, and
-        // restarts the reorder timeout.
+        // restarts the reorder timeout. Any other post has the greatest id so far, and its arrival
+        // starts its own `MAX_REORDER_WAIT`.
         let fills_gap = self
             .buffered_ids(&author)
             .next_back()
@@ -392,6 +394,8 @@ impl ReorderBuffer {
                 return;
             };
 
+            // Waiting must not use unbounded memory. Above a limit, the post is released although
+            // its predecessors may still arrive.
             let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
                 || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
             let lacks_predecessors = self
@@ -413,6 +417,7 @@ impl ReorderBuffer {
             self.out_of_order_usage.remove(received.post.body().len());
             if let Some(gap) = self.gaps.get_mut(&author) {
                 gap.buffered.remove(received.post.body().len());
+                // `MAX_REORDER_WAIT` must now count from the arrival of a post that still waits.
                 if gap.arrivals.front().is_some_and(|(id, _)| *id == first) {
                     gap.arrivals.pop_front();
                 }

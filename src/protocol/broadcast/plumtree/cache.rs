@@ -213,7 +213,9 @@ impl MessageCache {
             && (now.since(oldest.accepted_at) >= CACHE_TTL
                 || self.entries.len() >= MAX_CACHE_ENTRIES)
         {
-            // If the id has been inserted again since, its position is that of the newer entry.
+            // `evicted` is the position of the oldest entry. `insert` does not check that an id is
+            // new, so `positions` may refer to a later entry with the same id, and must then keep
+            // it.
             if self.positions.get(&oldest.id) == Some(&self.evicted) {
                 self.positions.remove(&oldest.id);
             }
@@ -233,10 +235,13 @@ impl MessageCache {
         }
 
         if self.entries.len() < self.entries.capacity() / 4 {
-            // Release the memory that a burst of messages allocated.
+            // Release the memory that a burst of messages allocated. Leaving room for twice the
+            // entries keeps the next insertions from allocating again.
             self.entries.shrink_to(self.entries.len() * 2);
         }
 
+        // Wake up when the oldest remaining entry expires, but not so soon that each message gets a
+        // timeout of its own.
         if is_due {
             self.evict_at = self
                 .entries

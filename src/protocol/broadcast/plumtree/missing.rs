@@ -72,6 +72,7 @@ impl MissingSet {
         peers: &mut PeerSlots,
     ) {
         let holders = PeerSet::single(slot);
+        // A further announcer is only noted as a fallback. The timer keeps running.
         if let Some(missing) = self.entries.get_mut(&message_id) {
             missing.holders.insert(holders);
             return;
@@ -89,6 +90,7 @@ impl MissingSet {
         };
         peer.score.outstanding += 1;
 
+        // The message is probably on its way over an eager link, so wait before requesting it.
         let request_at = now + peer.graft_timeout();
         let missing = MissingMessage {
             announced_at: now,
@@ -145,6 +147,7 @@ impl MissingSet {
         }
         self.next_batch_at = now + MIN_GRAFT_INTERVAL;
 
+        // No `order` reaches `u64::MAX`, so the requests for exactly `now` count as due.
         let later = self.schedule.split_off(&(now, u64::MAX));
         let due = core::mem::replace(&mut self.schedule, later);
         for message_id in due.into_values() {
@@ -159,6 +162,7 @@ impl MissingSet {
             };
 
             let ids = requests.entry(slot).or_default();
+            // If this peer does not respond, `next_candidate` must choose another.
             missing.requested_from.insert(PeerSet::single(slot));
             missing.requested_at = Some(now);
             // Only the first message of a batch waits behind no other, so only its arrival measures

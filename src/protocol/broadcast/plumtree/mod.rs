@@ -133,6 +133,8 @@ impl Plumtree {
             PlumtreeMessage::Prune { version } => peer.merge_mode(version, false),
             PlumtreeMessage::IHave { ids } => {
                 for message_id in ids {
+                    // A message that is cached need not be announced back to this peer. Any other
+                    // is requested from it, unless it arrives in time.
                     let is_cached = self.cache.add_holder(message_id, PeerSet::single(slot));
                     if !is_cached {
                         self.missing.handle_announcement(
@@ -214,7 +216,9 @@ impl Plumtree {
             }
         }
 
-        // The peers on lazy links get its id, from the cache (S-2.2).
+        // The peers on lazy links get its id, from the cache (S-2.2). `unannounced` counts back
+        // from the newest entry. If it was above 0, `insert` has already extended it to this
+        // message.
         self.cache
             .insert(self.now, message_id, bytes.clone(), holders);
         if !sent_to_all {
@@ -222,6 +226,7 @@ impl Plumtree {
             self.flush_ihaves();
         }
 
+        // The message was announced before it arrived, so the announcer may have the faster link.
         if let (Some(from), Some(missing)) = (from, missing) {
             self.optimize_tree(from, missing);
         }
