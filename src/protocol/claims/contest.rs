@@ -149,8 +149,9 @@ impl Claims {
         let Some(contest) = self.contests.get(&task) else {
             return;
         };
-        // Nobody wants the task any more, or this bot is no longer a member. A claim that holds the
-        // task is then lost to nobody in particular, and the waiting ones are aborted.
+        // Nobody wants the task any more, or this bot is no longer a member. In the latter case, a
+        // claim that holds the task is lost to nobody in particular, and the waiting ones are
+        // aborted.
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
             return self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
         }
@@ -231,10 +232,12 @@ impl Claims {
             }
             // The window has ended without an objection (C-4.3).
             Some(ContestPhase::Bidding { bid_at, .. }) => self.win(task, bid_at),
+            // The lease is still valid, so renew it (C-5.1).
             Some(ContestPhase::Holding { bid_at, expires_at }) if expires_at > now => {
                 self.start_lease(task, bid_at);
             }
-            // C-5.2: other members may take over a lease that was not renewed.
+            // The timer is so late that the lease has lapsed. Another member may have taken the
+            // task over by now, so renewing it could give two holders (C-5.2).
             Some(ContestPhase::Holding { .. }) => {
                 debug!(?task, "giving up claim: lease has lapsed");
                 self.lose_lease(task, self.announcer(now, task, TaskState::Held));
@@ -259,6 +262,7 @@ impl Claims {
     pub(super) fn announce(&mut self, task: TaskId) -> Announcement {
         let now = self.now.instant;
         if self.phase(task) == Some(ContestPhase::Ready) {
+            // The bid wins early if all these members agree to it (C-10).
             let awaited = self.members_to_ask();
             let window = self.bidding_window();
             if let Some(contest) = self.contests.get_mut(&task) {
@@ -283,6 +287,7 @@ impl Claims {
             (Some(ContestPhase::Holding { bid_at, expires_at }), _) => {
                 (TaskState::Held, expires_at, bid_at)
             }
+            // This bot neither bids nor holds. A lifetime of 0 cancels its earlier announcement.
             _ => (TaskState::Released, now, UnixMillis(0)),
         };
         Announcement {

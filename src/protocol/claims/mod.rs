@@ -2,7 +2,9 @@
 //!
 //! A claimant floods a bid. If it learns of no earlier bid, it holds a lease (Gray and Cheriton,
 //! "Leases", 1989) and announces that. The other claimants wait until the task is done, or bid
-//! again when the lease is released or lapses.
+//! again when the lease is released or lapses. An *announcement* is one member's state for one
+//! task: `Bid`, `Held`, `Done` or `Released`. It replaces that member's earlier one, and has a
+//! limited lifetime.
 //!
 //! A bid succeeds as soon as all online members have agreed (Ricart and Agrawala, CACM 1981), and
 //! otherwise after a bidding window, as in the probe and defend scheme of Multicast DNS
@@ -232,7 +234,8 @@ impl Claims {
             self.update_contest(task);
 
             // A member that competes for a task which this bot holds or has finished has missed the
-            // announcement of that, so repeat it (C-5.3).
+            // announcement of that, so repeat it (C-5.3). The limit keeps other members from
+            // growing `contested` without bound.
             let is_competing = matches!(announcement.state, TaskState::Bid | TaskState::Held);
             if is_competing
                 && self.contested.len() < MAX_CLAIMS
