@@ -139,7 +139,8 @@ impl Commands {
         }
 
         // Choose the callees. A member that appears to be offline may still be reachable, so the
-        // offline ones are asked if there is nobody else (K-9).
+        // offline ones are asked if there is nobody else (K-9). A call to all members awaits only
+        // those that are online.
         let (online, offline): (Vec<_>, _) = self
             .candidates(&request)
             .partition(|member| self.is_online(member));
@@ -261,6 +262,8 @@ impl Commands {
             trace!(%from, "dropping READY from member that is not a callee");
             return;
         };
+        // READY asks whether to run the call. If the callee has accepted or ended it, this READY
+        // answers an earlier attempt and was overtaken.
         if !callee.is_pending() || callee.status == Some(CallStatus::Accepted) {
             trace!(%from, "dropping outdated READY");
             return;
@@ -268,6 +271,7 @@ impl Commands {
 
         // The callee is evidently reachable, so the call no longer ends early (K-9).
         open.give_up_at = None;
+        // READY answers one attempt, which has not run the call.
         callee.unanswered = callee.unanswered.saturating_sub(1);
         callee.cookie = Some(cookie);
         // Echo the cookie at once, but only a few times. Otherwise a callee could make this bot
@@ -318,6 +322,7 @@ impl Commands {
             None => true,
             // Messages can be reordered, so a `Busy` after `Accepted` is the older of the two.
             Some(CallStatus::Accepted) => status.is_final(),
+            // A final status stands. `Busy` and `ClockSkew` give way to any other status.
             Some(previous) => !previous.is_final() && *previous != status,
         };
         if !is_update {
@@ -331,8 +336,9 @@ impl Commands {
             open.give_up_at = None;
         }
 
-        // If no candidate is selected yet, one that has started the call is the choice. One that
-        // has declined gives way to the next untried one, without the usual delay (K-4).
+        // Only a call that needs a cookie selects one of its candidates. If none is selected yet,
+        // one that has started the call is the choice. One that has declined gives way to the next
+        // untried one, without the usual delay (K-4).
         let has_started = matches!(
             status,
             CallStatus::Accepted
@@ -373,6 +379,7 @@ impl Commands {
             .collect();
 
         for id in due {
+            // Take the call out of the map, so that `self` can be borrowed while it is updated.
             let Some(mut open) = self.calls.remove(&id) else {
                 continue;
             };
@@ -382,8 +389,8 @@ impl Commands {
                 continue;
             }
 
-            // A call to all members is broadcast once, which is the first attempt at each callee.
-            // Retransmissions are sent individually (K-6.2).
+            // A call to all members is broadcast once (the recipient `None`), which is the first
+            // attempt at each callee. Retransmissions are sent individually (K-6.2).
             if core::mem::take(&mut open.needs_broadcast) {
                 self.send(None, CommandMessage::Call(open.call.clone()));
                 for callee in open.callees.values_mut() {

@@ -123,6 +123,8 @@ impl Commands {
         // A denial is stored too. It promises that the call never runs, even if a copy arrives
         // after the command has been registered or the caller has been allowed (K-1.1).
         let entry = DedupEntry::new(call, status);
+        // Every stored call costs a write and room in the table, so denials count against these
+        // limits too. `Busy` is not final, and the caller tries again (K-5.2).
         let is_within_rate = self
             .rate_limits
             .get_mut(&from)
