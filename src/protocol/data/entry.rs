@@ -223,6 +223,7 @@ impl UnsignedEntry<'_> {
         };
         header.encode(&mut out);
 
+        // The header of a namespace is its merge kind and the length of its name, a byte each.
         out.extend(self.namespace.header());
         out.extend(self.namespace.name_bytes());
         KeyLength(self.key.len()).write(&mut out);
@@ -230,6 +231,7 @@ impl UnsignedEntry<'_> {
 
         match self.value {
             Some(Value::Inline(bytes)) => {
+                // An inline value has at most `MAX_INLINE_LEN` bytes, so its length fits.
                 out.extend(u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes());
                 out.extend(bytes);
             }
@@ -288,6 +290,7 @@ impl SignedEntry {
             expiry,
             ..
         } = EntryHeader::decode(&mut r)?;
+        // An entry cannot have been signed before it was first written.
         if since > version {
             return Err(DecodeError);
         }
@@ -327,11 +330,12 @@ impl SignedEntry {
                     return Err(DecodeError);
                 }
             }
-            // A tombstone must not have an expiry.
+            // A tombstone reads as deleted from the start, so it has no expiry (E-1).
             FLAG_TOMBSTONE if expiry == 0 => {}
             _ => return Err(DecodeError),
         }
 
+        // The signature only has to be present. `verify` checks it.
         r.bytes(SIGNATURE_LEN)?;
         Ok(bytes.len() - r.rest().len())
     }

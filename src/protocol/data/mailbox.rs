@@ -209,9 +209,11 @@ impl Mailbox {
                 if recipient != self.local_id {
                     return None;
                 }
+                // The key names the recipient, but the index identifies a message by its sender.
                 self.index(now, replica, id.reversed(change.author));
                 change.author
             }
+            // A recipient has listed messages of this bot, which need not be kept any longer.
             Namespace::ACK if change.key == self.local_key => {
                 self.delete_acknowledged(now, replica, change.author);
                 return None;
@@ -231,6 +233,7 @@ impl Mailbox {
             _ => return None,
         };
 
+        // If the sender has deleted listed messages, the list has room for further marked ones.
         self.update_acknowledgement(now, replica, sender, REFILL_THRESHOLD);
         Some(sender)
     }
@@ -333,6 +336,8 @@ impl Mailbox {
             return;
         };
         let listed = self.own_acknowledgement(now, replica, sender);
+        // A mark is removed with its message, so a listed message that is still marked has not been
+        // deleted yet.
         let awaiting_deletion = marked.intersection(&listed).count();
         let is_complete = awaiting_deletion == marked.len();
         if is_complete || awaiting_deletion > threshold {
@@ -355,7 +360,7 @@ impl Mailbox {
         let expiry = expiries.and_then(|expiries| expiries.into_iter().max());
 
         // A failure does no harm to delivery, which relies on the marks. The sender then keeps its
-        // messages until they expire.
+        // messages until a later attempt succeeds or they expire.
         if let Err(error) = replica.put(now, Namespace::ACK, &sender.to_string(), value, expiry) {
             debug!(%sender, %error, "cannot write acknowledgement of direct messages");
         }

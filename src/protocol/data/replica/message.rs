@@ -88,6 +88,7 @@ impl DataMessage {
             return Err(CborError::OutOfRange);
         }
 
+        // A message is a CBOR array of its kind and its fields. `items` includes the kind.
         let mut r = CborReader::new(bytes);
         let items = r.array()?;
         let kind = r.uint()?;
@@ -112,6 +113,8 @@ impl DataMessage {
             (SYNC_RESPONSE, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
             (QUOTA, 3) => Self::Quota(Quota::new(r.uint()?, r.uint()?)),
             (BLOB_REQUEST, 2) => Self::BlobRequest(read_hashes(&mut r)?),
+            // The kind is followed by three items for each fragment, of which there is at least
+            // one.
             (BLOBS, 4..) => Self::Blobs(read_fragments(&mut r, bytes, items - 1)?),
             _ => return Err(CborError::OutOfRange),
         };
@@ -121,6 +124,7 @@ impl DataMessage {
 
     /// Appends the message's canonical encoding to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
+        // A message is a CBOR array of its kind and its fields. The length includes the kind.
         let mut w = CborWriter(out);
         match self {
             Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.encoded()),
@@ -145,6 +149,7 @@ impl DataMessage {
                 w.array(2).uint(BLOB_REQUEST).bytes(&hashes)
             }
             Self::Blobs(fragments) => {
+                // The three fields of each fragment are items of the message's own array.
                 w.array(1 + 3 * fragments.len() as u64).uint(BLOBS);
                 for fragment in fragments {
                     w.bytes(&fragment.hash.0)

@@ -173,8 +173,9 @@ impl Replica {
             .filter(|(key, value)| !blobs.insert(key, value));
         let (mut store, corrupted) =
             EntryStore::restore(crypto.clone(), identity, community, now.wall, others);
-        // Each run adds to counter shards of its own, so that a bot that was restored from a backup
-        // does not overwrite a newer total (E-13).
+        // A counter is a sum of partial totals, its shards. Each run adds to shards with random ids
+        // of its own, so that a bot that was restored from a backup does not overwrite a newer
+        // total (E-13).
         store.choose_shards(Random::derive(&seed, "counter shard").below(u64::MAX));
 
         let mut replica = Self {
@@ -208,10 +209,11 @@ impl Replica {
         let lost = replica.blobs.restore(blobs, referenced, &mut replica.out);
         if !lost.is_empty() {
             debug!(blobs = lost.len(), "discarding entries with lost blobs");
+            // A later sync session fetches these entries again, together with their blobs.
             replica.store.discard_blobs(|hash| lost.contains(hash));
         }
 
-        // Restoring has deleted the damaged items. If those writes were postponed, a short run
+        // Restoring has deleted any damaged items. If those writes were postponed, a short run
         // would leave the items in storage, and the next start would report them again.
         replica.out.request_flush();
         replica.drive();
@@ -330,23 +332,26 @@ impl Replica {
         let old = self.policy();
         let has_new_quota = old.quota != policy.quota;
         let had_members = !old.members.is_empty();
-        // Former members and readers, which may not write, each have a cutoff after which their
-        // writes are void (E-3).
+        // Which entries the tree admits depends on the capacity, the highest quota so far (E-4.2).
+        // It also depends on the former members and the readers (members that may not write), each
+        // of which can have a cutoff after which its writes are void (E-3).
         let admits_other_entries = old.capacity() != policy.capacity()
             || old.former_members != policy.former_members
             || old.readers != policy.readers;
         self.store.set_policy(now.wall, policy);
 
         if has_new_quota && let Some(quota) = self.quota_message() {
+            // Neighbours warn their owners of a differing quota. `None` excludes no link.
             self.queues.send_to_all(&quota, None);
         }
         // Neighbours may hold entries that are valid under the new policy, but that this bot has
-        // rejected so far or has never seen.
+        // rejected so far or has never seen. The delay lets them apply the policy too. The first
+        // policy of a run needs no extra round, because the first STATUS starts one.
         if had_members && admits_other_entries {
             self.round.schedule(self.now.instant + round::POLICY_DELAY);
         }
-        // This bot counted as synchronised only because it was the only member, which may have
-        // changed.
+        // With 0 confirmations, this bot counted as synchronised only because it was the only
+        // member. If there are others now, they have to confirm its root.
         if self.round.confirmations() == Some(0) {
             self.start_round_if_unconfirmed();
         }
@@ -425,6 +430,7 @@ impl Replica {
             self.blobs.wake_at(now),
             self.fetchers.wake_at(now),
             store,
+            // This time stays set after it has passed, and would then cause constant wake-ups.
             self.sole_member_synchronised_at().filter(|at| *at > now),
             self.store.next_collection_step().map(|delay| now + delay),
         ]
@@ -714,7 +720,7 @@ impl Replica {
         }
 
         match message {
-            // The last argument is `is_backlog`.
+            // The last argument says whether the sender has entries that it did not push.
             DataMessage::Status(summary) => self.handle_status(link, sender, summary, false),
             DataMessage::Backlog(summary) => self.handle_status(link, sender, summary, true),
             DataMessage::Mute { author, is_muted } => self.handle_mute(link, author, is_muted),
@@ -781,7 +787,8 @@ impl Replica {
     fn drive(&mut self) {
         // The store's timers can write entries of this bot, which no message may reveal before they
         // are durable. A message waits only for the writes that were issued before it, so
-        // issue these before `reconcile` announces a root or sends entries.
+        // issue these before `reconcile` announces a root or sends entries. They have no new blob
+        // to attach, hence `None`.
         self.store.handle_timeout(self.now.wall);
         self.drain_store(None);
         self.reconcile();
@@ -814,7 +821,7 @@ impl Replica {
         }
 
         // Discarding also moves each link past the entries whose authors it has muted. Such a link
-        // is sent a root in their place, and must not be signalled for them.
+        // is sent a root in their place, and needs no `HasMessages` for them.
         self.queues.discard_sent_entries();
         if self.queues.take_has_skipped() {
             self.neighbours.announce_to_muted(self.now.instant);

@@ -329,7 +329,9 @@ impl DataNeighbours {
         // Only one side should initiate. The other schedules its session later, and a
         // matching STATUS cancels that if the first side has succeeded.
         let delay = match neighbour.unproductive_sessions {
-            // The side that lacks entries initiates. Allow the neighbour time to fetch them.
+            // The side that lacks entries initiates or pulls, so this session is only a fallback.
+            // Allow the neighbour time to fetch what it lacks. The delay always exceeds
+            // `INITIATOR_WAIT`, so no STATUS is sent in return below.
             0 if is_behind || is_pulling => {
                 let lacking = local.entries.saturating_sub(summary.entries);
                 let lacking = lacking.min(MAX_CATCH_UP_ENTRIES) as u32;

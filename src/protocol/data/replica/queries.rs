@@ -123,6 +123,7 @@ impl RootQueries {
             return Err(DataMessageError::InvalidSignature);
         }
 
+        // Remember the link, because the reports travel back along the path of the query.
         self.router.insert(now, query, Some(link));
 
         // A neighbour has sent back a query that this bot signed when its clock was ahead.

@@ -85,7 +85,8 @@ impl QueryRouter {
         };
 
         // Routes expire, but the requester's newest query is kept, so older ones cannot be
-        // replayed.
+        // replayed. A requester's timestamps strictly increase, so an equal one is no new
+        // query.
         if query.timestamp == requester.newest.timestamp {
             return QueryCheck::Duplicate;
         }

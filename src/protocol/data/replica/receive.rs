@@ -49,7 +49,9 @@ impl Replica {
             return Err(DataMessageError::Malformed);
         };
 
-        // an attached blob must match the entry's length and hash.
+        // The signature covers only the blob's length and hash, so a neighbour could attach any
+        // bytes, and `receive_entry` would store them unchecked. An honest neighbour has checked
+        // them itself, so a mismatch is a violation.
         if !value.is_empty() {
             let matches_entry = signed.blob().is_some_and(|blob| {
                 value.len() == blob.length as usize
@@ -124,7 +126,9 @@ impl Replica {
             }
         }
 
-        // The store's writes are issued only when it is drained, so the blob is written first.
+        // The store's writes are issued only when it is drained, so the blob is written first. A
+        // crash then cannot leave the entry without it. If no entry refers to the blob,
+        // the merge has refused this one, and the blob is not kept.
         let outcome = self.store.merge(self.now.wall, signed);
         if let (Some(blob), Some(value)) = (blob, value)
             && self.store.blob_refs.contains(&blob.hash)
@@ -140,6 +144,8 @@ impl Replica {
             self.out.request_flush();
         }
 
+        // The application is told what the sync sessions have delivered, once this bot is
+        // synchronised.
         if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
             self.report.count(&outcome);
         }
@@ -398,6 +404,8 @@ impl Replica {
             Ok(FragmentOutcome::Partial) => {}
             Ok(FragmentOutcome::Absent(entries)) => {
                 debug!(?link, ?hash, "neighbour no longer has the blob");
+                // These entries cannot be merged without the blob. Those that other neighbours have
+                // offered keep waiting.
                 for (signed, origin) in entries {
                     self.drop_entry(link, &signed, origin);
                 }
@@ -409,6 +417,7 @@ impl Replica {
                     let result = self.receive_entry(sender, &signed, Some(&value), origin);
                     self.blame(sender, result);
                 }
+                // If storage had lost this blob, reads of the application may be waiting for it.
                 self.blobs.complete_repair(hash, &value, &mut self.out);
             }
             Err(error) => {

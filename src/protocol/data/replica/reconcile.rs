@@ -58,6 +58,8 @@ impl Replica {
         self.advance_session();
         self.expire_session();
 
+        // Announce the root if that is due, and tell the application of the neighbours whose roots
+        // keep differing despite sessions.
         self.announce_root();
         while let Some(divergence) = self.neighbours.pop_divergence(now, || self.store.root()) {
             self.out.notify(DataEvent::Diverged(Box::new(divergence)));
@@ -65,7 +67,8 @@ impl Replica {
 
         // This bot initiates one session at a time. The round has the first choice, and then a pull
         // . A session for a differing STATUS also waits for the end of the round, which
-        // itself syncs with the neighbours whose roots differ.
+        // itself syncs with the neighbours whose roots differ. All three avoid the neighbours that
+        // are *ahead*, which hold future entries that this bot has refused.
         self.neighbours.update_ahead(self.now.wall, self.extent());
         self.advance_round();
         if self.session.is_none()
@@ -317,18 +320,21 @@ impl Replica {
             }
         }
 
+        // The round need not wait for its timeout once all other members have reported.
         let others = self.policy().members.len().saturating_sub(1);
         let step = self
             .round
             .advance(now, others, |as_of| self.store.root_at(as_of));
         match step {
             SyncRoundStep::Query => self.send_root_query(),
+            // A neighbour whose STATUS differs needs a session whatever the reports will say.
             SyncRoundStep::CollectReports if self.session.is_none() => {
                 if let Some(link) = self.mismatching_neighbour() {
                     self.start_session(link);
                 }
             }
             SyncRoundStep::Evaluate if self.session.is_none() => self.evaluate_round(),
+            // Nothing is due, or a session is running and may yet change the local root.
             SyncRoundStep::Wait | SyncRoundStep::CollectReports | SyncRoundStep::Evaluate => {}
         }
     }
@@ -370,7 +376,7 @@ impl Replica {
         }
 
         // Try the next neighbour. Without one, the round queries again, backs off, or settles for a
-        // weaker confirmation.
+        // weaker confirmation. `handle_exhaustion` returns `true` in the last case.
         let candidates = self.neighbours.candidates(now, entries);
         if let Some(link) = self.round.best_neighbour(&candidates) {
             self.start_session(link);
@@ -482,6 +488,8 @@ impl Replica {
         let Some(session) = &mut self.session else {
             return Ok(());
         };
+        // This view of the store does not upload entries that are future entries by the other
+        // members' clocks, because the responder would refuse them.
         let mut store = self
             .store
             .for_initiator(self.now.wall, self.clock_offset_secs);
@@ -503,6 +511,8 @@ impl Replica {
         // The renewals for which the held GC markers were waiting have now been delivered (E-9.3).
         if is_pass_complete {
             self.merge_held_markers(link, EntryOrigin::Session);
+            // If the pass has delivered future entries, this ends the session, because another pass
+            // would fetch them again.
             if let Some(session) = self.session_on(link) {
                 session.on_pass_complete();
             }
@@ -543,7 +553,7 @@ impl Replica {
 
         // Recording refused future entries suspends the sessions with this neighbour. That
         // is safe only after a complete session: an aborted one may have missed entries that this
-        // bot would accept.
+        // bot would accept. If none was refused, the date 0 ends an earlier suspension.
         if outcome != SyncOutcome::Aborted {
             self.neighbours
                 .set_refused_until(link, session.refused_until().unwrap_or_default());
@@ -557,7 +567,7 @@ impl Replica {
 
         // A neighbour with another quota can hold entries that this bot never accepts. If the
         // session did not converge, the replicas really differ, and the confirmation from an
-        // earlier round no longer holds.
+        // earlier round no longer holds. A round in progress counts the outcome itself.
         if self.neighbours.has_other_quota(link)
             && outcome != SyncOutcome::Converged
             && self.round.is_idle()
@@ -606,6 +616,7 @@ impl Replica {
                 && let Some(peer) = self.peers.get_mut(&link)
                 && let Some(upload) = peer.next_upload(now)
             {
+                // An upload has no response, so `respond` only decodes its entries.
                 let result = match sync::respond(&mut self.store, &upload) {
                     Ok(SyncReply::Merge(received)) => {
                         peer.charge_upload(now, received.len());
@@ -616,6 +627,8 @@ impl Replica {
                         Err(DataMessageError::Malformed)
                     }
                 };
+                // There is no caller to return a violation to. It is reported when `handle_message`
+                // next returns for this link, which may be in this very input.
                 self.blame(link, result);
             }
         }

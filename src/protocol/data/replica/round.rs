@@ -431,6 +431,7 @@ impl SyncRound {
     ///
     pub(super) fn tally(&self, root_at: impl FnOnce(EntryVersion) -> Option<Root>) -> RoundTally {
         let mut tally = RoundTally::default();
+        // Before the first query, there is no date at which to compare roots.
         let Some(as_of) = self.as_of() else {
             return tally;
         };
@@ -451,6 +452,7 @@ impl SyncRound {
                 None if summary.root.is_none() && !summary.has_newer_entries => {
                     tally.inconclusive += 1
                 }
+                // The member has another root or newer entries, and no session has tested that.
                 None => tally.mismatching += 1,
             }
         }

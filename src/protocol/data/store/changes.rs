@@ -62,6 +62,7 @@ impl EntryStore {
                 // The entries changed without effect, as after a renewal or a write that lost.
                 after if after == before => continue,
                 Snapshot::Total(total) => {
+                    // A total has no single author. Name that of the first entry that changed.
                     let author = entry.author();
                     StoreEvent::CounterChanged(CounterChange {
                         namespace,

@@ -276,6 +276,7 @@ impl EntryStore {
         let total = covered.map(|signed| total_of(signed)).sum::<i128>();
         let base = CounterShard {
             id: CounterShard::BASE,
+            // A sum beyond `i64` cannot be stored in a base, so the shards stay as they are.
             total: total.try_into().ok()?,
         };
         Some(LocalWrite {

@@ -329,7 +329,8 @@ impl EntryStore {
         }
 
         // Write the page and its summary before deleting the entries' own items. A crash in between
-        // then leaves an entry in both places, rather than in neither.
+        // then leaves an entry in both places, rather than in neither. The summary keeps the blobs
+        // from being deleted, so the page itself names none.
         let row = self.new_row();
         self.persist(row_key(PAGE_PREFIX, row), &body, None);
         let summary = PageSummary::of(&page);
@@ -339,8 +340,9 @@ impl EntryStore {
             self.forget(id, row);
         }
 
-        // This may be the first page. Record the digest of the present policy, or else the next
-        // start would read the page to look for entries that the policy admits again.
+        // A start reads all pages to look for entries that the policy admits again, unless a stored
+        // digest shows that they were checked under the same policy. That digest is stored only if
+        // there are pages, and this may be the first.
         self.persist_checked_policy();
     }
 

@@ -161,6 +161,8 @@ impl Notes {
             self.in_doubt.remove(&tree_key);
         }
 
+        // `classify` gives the next spare entry the rank after this one. The counter is not stored,
+        // so this also rebuilds it when the notes are restored.
         let rank = new.and_then(|note| note.spare_rank);
         self.last_rank = self.last_rank.max(rank.unwrap_or(0));
         old
@@ -209,6 +211,7 @@ impl EntryStore {
         let namespace = changed.namespace();
         let key = changed.key();
         let is_own = changed.author() == self.local_id;
+        // A marker has no note and hides nothing. `review_after_marker` handles its effect.
         if namespace == Namespace::GC {
             return;
         }
@@ -217,7 +220,8 @@ impl EntryStore {
             self.review(&self.index.hasher.tree_key_of(changed), is_new_write);
         }
 
-        // The change can also affect this bot's other entries for the same key.
+        // The change can also affect this bot's other entries for the same key. Those have not just
+        // been written, hence `false`.
         let hasher = &self.index.hasher;
         match (namespace.kind(), changed.counter_shard()) {
             // Another member's entry can hide this bot's entry for the key, or be hidden by it.
@@ -241,6 +245,8 @@ impl EntryStore {
                     self.review(tree_key, false);
                 }
             }
+            // Per-author entries have no rivals, and an own last-writer-wins entry was reviewed
+            // above.
             _ => {}
         }
     }
@@ -312,7 +318,8 @@ impl EntryStore {
 
         // A sync session that overfills an author's share can evict the hidden live entry before it
         // delivers that live entry's renewal. Only the marker that follows shows whether the live
-        // entry is gone, so the pin stays while that author's share is nearly full (E-10.4).
+        // entry is gone, so the pin stays while that author's share is nearly full (E-10.4). The
+        // share is two quotas, and nearly full means above 1.75.
         let is_overfull = |author: &BotId| {
             let usage = self.index.total_usage(author);
             usage.exceeds(self.policy.capacity().scaled(7, 4))

@@ -1,7 +1,8 @@
 //! The operations that read the [`history`](super::history) from storage (E-11).
 //!
 //! They run in order, one page at a time, so they need little memory, and a read or a purge never
-//! overtakes the return of the entries that a new policy admits.
+//! overtakes the return of the entries that a new policy admits. A *ticket* is the number by which
+//! the caller matches the resulting event to its request.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -247,7 +248,8 @@ impl EntryStore {
         }
 
         // The tails are in memory, and are scanned at once. A page has to be loaded, unless its
-        // summary shows that it lacks the key, or that all its entries had left the tree by then.
+        // summary shows that it lacks the key, or that all its entries had left the tree by the
+        // time that is being read.
         let mut pages = Vec::new();
         for (&id, shelf) in &self.history.shelves {
             if only_author.is_some_and(|author| author != id.author) {

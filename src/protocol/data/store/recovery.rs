@@ -82,6 +82,7 @@ impl EntryStore {
         let can_sign = self.can_sign();
         for signed in future {
             if can_sign && signed.author() == self.local_id {
+                // The same content without its `since` is a new write, and gets the present date.
                 let write = LocalWrite {
                     since: None,
                     ..LocalWrite::renewal(&signed)
@@ -94,6 +95,8 @@ impl EntryStore {
             }
         }
 
+        // The latest dates still lie in the future, because a write can only raise them. The new
+        // dates can also change which entries hide which, and so the notes on this bot's.
         self.recompute_newest();
         self.review_all();
 

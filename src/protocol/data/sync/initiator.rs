@@ -392,8 +392,8 @@ impl Initiator {
         let larger_count = task.remote_count.max(local_count);
 
         // A collision has hidden entries from an earlier sketch of this subtree. A list has no
-        // collisions. If it would be too long, send a single cell for each of the 32 subtrees five
-        // levels down, where the entries probably no longer collide.
+        // collisions. If it would be too long, send a single cell (an estimate of 1) for each of
+        // the 32 subtrees five levels down, where the entries probably no longer collide.
         if task.sketch_unreliable {
             if larger_count > MAX_LIST_LEN {
                 self.split(&task, 5, 1);
@@ -425,6 +425,7 @@ impl Initiator {
             None
         };
 
+        // Use the cheaper of a list and a sketch. If neither is suitable, split the subtree.
         let list_fits = larger_count <= MAX_LIST_LEN;
         if list_fits && (!can_sketch || self.is_list_cheaper(&task, local_count, shape)) {
             self.send_request(store, task, None, out);
@@ -501,6 +502,8 @@ impl Initiator {
         shape: Option<SketchShape>,
         out: &mut Vec<Bytes>,
     ) {
+        // A responder could make the initiator split and retry forever, but a session must end
+        // (D-14).
         if self.requests_sent == MAX_REQUESTS {
             self.finish(SyncOutcome::Aborted);
             return;
@@ -520,8 +523,9 @@ impl Initiator {
         }
         .encode();
 
-        // Responses are matched by tag, so this request replaces an outstanding one with the same
-        // tag. That one's expected entries must leave `entries_in_flight` with it.
+        // Responses are matched by tag, a short hash of the request, so this request replaces an
+        // outstanding one with the same tag. That one's expected entries must leave
+        // `entries_in_flight` with it.
         let tag = RequestTag::of(&request);
         self.complete_request(&tag);
         self.outstanding.insert(

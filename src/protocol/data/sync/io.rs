@@ -81,12 +81,14 @@ impl SyncInitiator {
         if matches!(self.actions.front(), Some(SyncAction::Merge(_))) {
             return Err(UsageError::Busy);
         }
+        // The algorithm would ignore this response too, but only after the costly copy below.
         if initiator.ignores(response) {
             return Ok(());
         }
 
         // Work on a copy, so that a mistake of the store leaves the session as it was.
         let mut advanced = initiator.clone();
+        // The wrapper notes invalid payloads, which `finish` reports, and withheld uploads.
         let mut store = CheckedStore::new(store);
         let mut requests = Vec::new();
         let result = advanced.handle_response(&mut store, response, &mut requests);

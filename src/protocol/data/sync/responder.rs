@@ -110,7 +110,9 @@ fn difference(
     let mut absent = Vec::new();
     let mut entries = Vec::new();
     if cells.is_empty() {
-        // Refuse a list that is too long before visiting its entries, which could be millions.
+        // Refuse a list that is too long before visiting its entries, which could be millions. The
+        // lengths of their payloads are not known yet, so assume that of a tree entry. That allows
+        // 224 entries, well above the 80 that the initiator aims for.
         if hash.count() as usize > MAX_SYNC_MESSAGE_LEN / TreeEntry::LEN {
             return None;
         }
@@ -132,7 +134,7 @@ fn difference(
         }
     }
 
-    // D-6: the fingerprints share the room with the payloads.
+    // D-6: the fingerprints, of 4 bytes each, share the room with the payloads.
     let max_len = MAX_SYNC_PAYLOAD_LEN - absent.len() * 4;
     Some(SyncResponse::Difference {
         hash,

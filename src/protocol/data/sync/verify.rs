@@ -59,6 +59,8 @@ impl Initiator {
                 Ok(Vec::new())
             }
             SyncResponse::Estimate { hash, estimator } if is_root => {
+                // The subtrees are requested next. This hash shows at the end whether they add up
+                // to the responder's whole tree (D-13).
                 self.remote_hash = Some(hash);
                 let diff_estimate = estimate_differences(&self.local_estimator(store), &estimator);
                 let task = SubtreeTask {
@@ -149,7 +151,8 @@ impl Initiator {
         }
 
         // At least as many entries differ as the gap between the counts. If that is 80 % of the
-        // estimate or more, it is the better estimate. Otherwise add a margin to the estimate.
+        // estimate or more, it is the better estimate. Otherwise add a margin of a sixteenth,
+        // because the estimate may be too low and a failed sketch costs a round trip.
         let count_gap = remote_count.abs_diff(local_count);
         let gap_explains_estimate = task.diff_estimate - task.diff_estimate / 5 <= count_gap;
         let likely = if gap_explains_estimate {
@@ -269,6 +272,7 @@ impl Initiator {
             );
         }
 
+        // The entries come last, because they override what a list or the staged changes imply.
         for received in &delta.entries {
             remote.insert(received.entry.key, Some(received.clone()));
         }

@@ -280,12 +280,15 @@ impl SketchCodec {
             self.add(&mut cells, shape, fingerprint, inverse);
             stack.extend(shape.cell_indices(self, fingerprint));
         }
+        // A cancelled fingerprint was found twice, and stays in the result once. That is harmless,
+        // because the response then only states what the responder has under it.
         decoded.sort_unstable();
         decoded.dedup();
 
         // Keys that share their cells cannot be peeled, and leave a few cells non-zero. The other
         // keys have been found then, and the initiator notices the gap from the subtree hash. If
-        // more cells remain, the sketch was too short.
+        // more cells remain, the sketch was too short. A key has four cells, so at least four may
+        // remain, and an eighth of a long sketch. A single cell holds all keys, and must end as 0.
         let residual = cells.iter().filter(|cell| **cell != 0).count();
         let max_residual = if shape == SketchShape::SHORTEST {
             0

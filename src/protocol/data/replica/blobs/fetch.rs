@@ -227,6 +227,7 @@ impl BlobFetcher {
             offset,
             bytes,
         } = fragment;
+        // An unrequested blob is no violation, because its request may have timed out.
         let Some(&length) = self.requested.get(hash) else {
             return Ok(FragmentOutcome::Ignored);
         };
