@@ -222,6 +222,8 @@ impl Action {
                 is_json,
                 expires_at,
             } => {
+                // Plain text is stored as a JSON string, even if it looks like a number or an
+                // object.
                 let value = match is_json {
                     true => Json::parse(&text)?,
                     false => Json::encode(&text)?,

@@ -90,6 +90,10 @@ enum Route {
 
 impl Snapshot {
     /// Reads the state of the bot in `data_dir`.
+    ///
+    /// `reachability` is the result of the bot's latest attempt to dial its own addresses, which
+    /// can take a minute and so runs separately. While it is `None`, the checks that need it are
+    /// left out.
     pub(super) async fn take(
         client: &Client,
         data_dir: &Path,
@@ -97,7 +101,8 @@ impl Snapshot {
     ) -> Result<Self> {
         let facts = Facts::gather(client).await?;
         let namespaces = client.request(api::ListNamespaces::new()).await?;
-        // These fail on a bot without a ledger.
+        // The next two requests fail on a bot without a ledger, which has neither rules nor
+        // applicants.
         let rules = client.request(api::GetRules::new()).await.ok();
         let requests = client.request(api::ListJoinRequests::new()).await;
         let requests = requests.unwrap_or_default();
@@ -130,10 +135,13 @@ impl Snapshot {
         Ok(Self {
             title: escape(&label(&status.bot)),
             description: escape(&status.description),
+            // `Monitor` sets this when a later refresh fails.
             problem: None,
             checks,
             status: views::status(status, facts.health.as_ref()),
             is_voter,
+            // Every member but a reader may write. In a fixed member list, `status.status` is
+            // `None`.
             is_writer: status.is_member && status.status != Some(MemberStatus::Reader),
             rules: rules.iter().flat_map(api::Rules::values).collect(),
             members: views::members(&facts.members, status, id_prefix),

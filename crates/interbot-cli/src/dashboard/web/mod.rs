@@ -72,7 +72,8 @@ impl Handler for Site {
         let script = |body| asset("text/javascript; charset=utf-8", body);
 
         let mut response = match (request.method(), request.uri().path()) {
-            // The static files need no token, because only the page's script can send it.
+            // The static files need no token. The browser must load them before the script can send
+            // it, and they contain nothing about the bot.
             (&Method::GET, "/") => asset("text/html; charset=utf-8", include_str!("index.html")),
             (&Method::GET, "/app.js") => script(include_str!("app.js")),
             (&Method::GET, "/data.js") => script(include_str!("data.js")),
@@ -91,6 +92,8 @@ impl Handler for Site {
                 )
             }
             (&Method::GET, "/snapshot") => {
+                // The monitor refreshes the snapshot in the background. The flag tells the page
+                // that `perform` will refuse changes.
                 let mut snapshot = json!(*self.monitor.snapshots.borrow());
                 snapshot["is_read_only"] = self.is_read_only.into();
                 json_response(StatusCode::OK, &snapshot)
@@ -102,6 +105,8 @@ impl Handler for Site {
             _ => text(StatusCode::NOT_FOUND, "not found"),
         };
 
+        // The page holds the token, and displays text from other members. These headers let it run
+        // only its own scripts, keep it out of other sites' frames, and keep its URL private.
         let headers = response.headers_mut();
         headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
         headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
