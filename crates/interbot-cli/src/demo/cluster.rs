@@ -45,6 +45,8 @@ impl Cluster {
         name: &'static str,
         invitation: Option<String>,
     ) -> Result<Bot> {
+        // The bot listens on one port and advertises the other, so that all its inbound connections
+        // pass through `forward`.
         let (listener, address) = bind().await?;
         let (relay, relay_address) = bind().await?;
         tokio::spawn(forward(relay, address, self.is_partitioned.subscribe()));
@@ -70,6 +72,8 @@ impl Cluster {
                 std::future::pending::<()>().await;
             });
         });
+        // The outer error means that the thread has died, and the inner one that the start has
+        // failed.
         let bot = started.await.map_err(|_| Error::stopped())??;
 
         self.members.push(Member {

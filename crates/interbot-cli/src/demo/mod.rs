@@ -83,12 +83,15 @@ async fn step<const N: usize>(
 /// Starts the first two bots, and shows the challenge of the link between them. That is a random
 /// string which the dialling bot sends in the handshake.
 async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
+    // Without an invitation, ann creates the community. She is its only voter, so her invitation
+    // suffices to admit bob.
     let ann = cluster.start("ann", None).await?;
     let invitation = ann.invite_as(InvitedRole::Voter).await?.invitation;
     let bob = cluster.start("bob", Some(invitation)).await?;
     bob.ready().await?;
 
-    // Wait for a link that both ends report with the same challenge.
+    // Only an open link has a challenge. The ends can disagree while links open and close, so wait
+    // for one that both report.
     let open_links = async |bot: &Bot| -> Result<Vec<Peer>> {
         Ok(bot
             .peers()
@@ -128,6 +131,8 @@ async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
 async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
     let ann = cluster.bot("ann")?.clone();
     let bob = cluster.bot("bob")?.clone();
+
+    // bob must have become a voter before the next admission, or ann would decide it alone.
     until_all_vote(cluster).await?;
 
     for name in ["cleo", "dave"] {
@@ -161,6 +166,7 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
 async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let ann = cluster.bot("ann")?;
     let bob = cluster.bot("bob")?;
+    // Both bots are on the chat network `demo`, under their own nicknames.
     let (anns_chat, anns_events) = Chat::open(ann, Config::new("demo", "ann"))?;
     let (bobs_chat, bobs_events) = Chat::open(bob, Config::new("demo", "bob"))?;
     let mut answers = stream::select(anns_events, bobs_events).filter_map(|event| {
@@ -180,6 +186,7 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let key: Key = "oolong".parse()?;
     until(async || Ok(Facts::new(bob).get(&key).await?.is_some())).await?;
 
+    // Both bots are in #help, so both see the question.
     for chat in [anns_chat, bobs_chat] {
         chat.handle_message(Message::in_channel("#help", "joe", question));
     }
@@ -229,6 +236,8 @@ async fn head_gossip(cluster: &Cluster) -> Result<[String; 2]> {
 /// the whole text after it.
 async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
     let lines: Vec<String> = text.split_inclusive('\n').map(String::from).collect();
+
+    // Wait until the links are gone, so that none of the writes below can cross one.
     cluster.partition();
     for bot in cluster.bots() {
         until(async || Ok(bot.status().await?.links == 0)).await?;
@@ -244,10 +253,12 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
         writer.map::<String>("text").put_many(half).await?;
     }
     check(
+        // The root of a bot's Merkle tree is a hash of all its data.
         root(writers[0]).await? != root(writers[1]).await?,
         "the partition let data through",
     )?;
 
+    // Wait until every bot has both halves. The empty prefix selects all keys.
     cluster.heal().await?;
     for bot in cluster.bots() {
         until(async || {
@@ -279,6 +290,7 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
 
 /// Kills a bot, and waits until a neighbour notices its silence.
 async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
+    // The links may still be changing after the partition. Without one, nobody would time out.
     until(async || Ok(cluster.bot("dave")?.status().await?.links > 0)).await?;
     let dave = cluster.bot("dave")?.id();
 
@@ -306,6 +318,7 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
         .collect();
 
     cluster.kill("dave").await?;
+    // The first survivor to notice supplies the message.
     let message = select_all(detections).await.0?;
     Ok([
         format!(
@@ -321,9 +334,11 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
 /// Removes the dead bot by vote, and verifies the proof of that decision.
 async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     let ann = cluster.bot("ann")?;
-    // With the default cutoff, the data that dave has written so far stays valid.
+    // The cutoff is the time after which a removed member's writes are void. `None` selects the
+    // present, so the data that dave has written so far stays valid.
     let change = ProposedChange::remove("dave", None);
     ann.propose(change, "it does not respond").await?;
+    // The proposal is ann's yes. Two more make 3 of 4, which reaches the threshold of 66%.
     approve(cluster.bot("bob")?).await?;
     approve(cluster.bot("cleo")?).await?;
     for bot in cluster.bots() {
