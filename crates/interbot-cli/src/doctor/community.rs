@@ -73,7 +73,8 @@ impl Facts {
 
     /// Returns the findings, causes before their effects. `proxy` is the check of the bot's proxy.
     pub(super) fn findings(&self, proxy: Option<Finding>) -> Vec<(&'static str, Finding)> {
-        // Each of these can cut a bot off from members that are running.
+        // Each of these can cut a bot off from members that are running. So can being outdated,
+        // which `version` reports.
         let causes = [
             ("key", self.duplicate_key()),
             ("membership", Some(self.membership())),
@@ -83,14 +84,15 @@ impl Facts {
         let has_cause =
             self.status.is_outdated() || checked.any(|finding| finding.outcome == Outcome::Failed);
 
-        // If a cause has been found, the checks of links and quorum refer to it, and give no advice
-        // of their own.
+        // Only a member is expected to have links and to reach the voters.
         let is_member = self.status.is_member;
         let health = self.health.as_ref().filter(|_| is_member);
-        // A member with another ledger has answered, so the network is not at fault.
+        // If a cause has been found, the checks of links and quorum refer to it, and give no advice
+        // of their own. A diverged member also explains a lack of links: it has answered, so the
+        // network is not at fault. `quorum` has its own advice for that case.
         let is_explained = has_cause || !self.diverged().is_empty();
-        // This check can advise a recovery, which an outdated bot must never do (M-68.4). Its
-        // ledger also ends at the change of version, so it does not know the latest decision.
+        // `ignored_proposal` can advise a recovery, which an outdated bot must never do (M-68.4).
+        // Its ledger also ends at the change of version, so it does not know the latest decision.
         let votes = match health {
             Some(health) if !self.status.is_outdated() => self.ignored_proposal(health),
             _ => None,
@@ -222,6 +224,7 @@ impl Facts {
     fn connectivity(&self, has_cause: bool) -> Finding {
         let links = self.links().count() as u64;
         let members = self.status.members;
+        // The only member has nobody to link with.
         if links > 0 || members == 1 {
             let links = count(links, "link", "links");
             let online = self.status.online_members;
@@ -245,6 +248,8 @@ impl Facts {
         });
         let finding = Finding::failed(format_args!("no member is reachable: {}", list(attempts)));
 
+        // `upgrade` is set if there is a sign of a later protocol version, such as a refused
+        // handshake. The members may then be running, and the network in order.
         if self.status.upgrade.is_some() {
             return finding.advise(UPGRADE_FIRST);
         }
@@ -284,9 +289,12 @@ impl Facts {
                 return Finding::warning(format_args!("{counts}; missing: {absent}"))
                     .advise("ask their owners to check them; a voter that is gone can be removed");
             }
+            // Either this bot has a problem, or all voters are reachable and it has paused. Another
+            // check reports each.
             (false, false) => {
                 return Finding::failed("nothing can be decided, because of another problem here");
             }
+            // Absent voters get the blame. The rest of the function chooses the advice.
             (false, true) => {}
         }
         if self.is_starting() {
@@ -358,6 +366,7 @@ impl Facts {
         // The height of a closed proposal is that of the block that has closed it.
         let latest = closed.max_by_key(|proposal| proposal.height)?;
 
+        // Only yes votes matter here, because a proposal with a no vote is not reported.
         let has_voted = |bot: &&NamedBot| latest.yes.iter().any(|other| other.id == bot.id);
         let voters = health.reachable.iter().chain(&health.unreachable);
         let (active, silent): (Vec<_>, Vec<_>) = voters.partition(has_voted);
@@ -366,6 +375,8 @@ impl Facts {
         // this release cannot vote yes on it (M-67.3).
         let needs_upgrade = matches!(latest.change, ProposalSubject::Amend { rules, .. }
             if rules.protocol_version > PROTOCOL_VERSION);
+        // `Rejected` means that the voting period has ended without enough yes votes. If somebody
+        // voted no, that may be disagreement and not neglect.
         let was_ignored = latest.outcome == Some(ProposalOutcome::Rejected)
             && latest.no.is_empty()
             && !needs_upgrade;

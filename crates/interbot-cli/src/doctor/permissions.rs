@@ -10,6 +10,8 @@ pub(crate) fn permission_problem(dir: &Path) -> Option<String> {
     (finding.outcome == Outcome::Failed).then(|| finding.to_string())
 }
 
+/// Checks the modes of the key and of `dir`, and the owners of its files. Reports only the most
+/// serious problem.
 #[cfg(unix)]
 pub(super) fn check(dir: &Path) -> Finding {
     use std::os::unix::fs::MetadataExt;
@@ -37,7 +39,8 @@ pub(super) fn check(dir: &Path) -> Finding {
         let owner = metadata.uid();
 
         // The key file may be absent, because a program with its own storage keeps it elsewhere.
-        // The masks select any access, and write access, by the group and by others.
+        // The mask 0o077 selects any access by the group and by others, and 0o022 their write
+        // access. Whoever can write to a directory can replace the files in it.
         std::io::Result::Ok(if key.exists() && key.metadata()?.mode() & 0o077 != 0 {
             Finding::failed("other users may open the key")
                 .advise(format_args!("run `chmod 600 {}`", key.display()))
@@ -45,6 +48,7 @@ pub(super) fn check(dir: &Path) -> Finding {
             Finding::failed("other users may replace the bot's files")
                 .advise(format_args!("run `chmod 700 {shown}`"))
         } else if let Some(file) = find_foreign(dir, owner)? {
+            // The bot runs as the owner of the directory, and may be unable to open this file.
             Finding::warning(format_args!("{} belongs to another user", file.display()))
                 .advise(format_args!("run `chown -R {owner} {shown}`"))
         } else {

@@ -100,6 +100,8 @@ impl Reachability {
                 true => "this bot only dials, so it cannot invite and needs a reachable member",
                 false => "this bot is not reachable from the internet",
             };
+            // A bot with a proxy cannot use a relay, and a forwarded port would reveal its IP
+            // address.
             let remedy = match self.own.proxy {
                 Some(_) => "set up an onion service and use --advertise",
                 None => REMEDY,
@@ -133,6 +135,8 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
     let address = &check.address;
     let is_onion = address.parse().is_ok_and(|url: Address| url.is_onion());
     let Some(error) = &check.error else {
+        // Either the attempt has succeeded, or the bot could not make one. Only for an onion
+        // address is there an option that would let it.
         return match (check.is_dialled, is_onion) {
             (true, _) => Finding::ok(format_args!("{address}: this bot answers there")),
             (false, true) => Finding::warning(format_args!(
@@ -144,7 +148,8 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
         };
     };
 
-    // The attempt has failed. The advice names the listeners that this address should lead to.
+    // The attempt has failed. The advice names the listeners that this address should lead to: the
+    // ws:// and wss:// ones for a WebSocket address, and the TCP ones for any other.
     let is_websocket = |url: &str| url.starts_with("ws");
     let listeners = listeners.iter().map(String::as_str);
     let listeners = listeners.filter(|url| is_websocket(url) == is_websocket(address));
