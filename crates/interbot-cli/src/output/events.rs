@@ -41,6 +41,7 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
                 value_text(&post.body)
             )
         }
+        // These posts will never be delivered, and their topics are not known.
         Event::PostGap {
             from,
             count: missed,
@@ -102,11 +103,15 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         Event::PresenceChanged { member, presence } => {
             format!("{} is {}.", label(member), token(presence))
         }
+        // A submission is a request of this bot to the ledger. Only its failure is described.
         Event::SubmissionEnded {
             error: Some(error), ..
         } => {
             format!("A proposal, vote or departure of this bot was dropped: {error}.")
         }
+        // The sponsor is the member that invited the applicant. It cannot propose, so a voter must.
+        // The role is only the sponsor's wish, and a vote is granted only if the proposing owner
+        // names that role (M-53).
         Event::JoinRequested(request) => format!(
             "{} has no vote, and asks the voters to admit {} as a {}. To agree, run \
              `interbot propose admit {}`.{}",
@@ -143,6 +148,7 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         }
         _ => return None,
     };
+    // Names, keys, values and reasons come from other members, so the whole line is escaped.
     Some(escape(&text))
 }
 

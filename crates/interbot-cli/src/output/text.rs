@@ -54,12 +54,16 @@ pub(crate) fn escape_json(json: &str) -> String {
     escaped
 }
 
-/// Spreads compact JSON over indented lines, without converting its numbers.
+/// Spreads JSON over lines, with two spaces of indentation per level. `json` must have no
+/// whitespace between its tokens.
+///
+/// This works on the text, because parsing it would round large or very precise numbers.
 pub(crate) fn indent_json(json: &RawValue) -> String {
     let mut indented = String::new();
     let mut depth = 0;
     let mut is_in_string = false;
     let mut is_escaped = false;
+    // Any character without a meaning in JSON would do as the start.
     let mut previous = ' ';
 
     for character in json.get().chars() {
@@ -70,6 +74,8 @@ pub(crate) fn indent_json(json: &RawValue) -> String {
         } else {
             let has_opened = matches!(previous, '[' | '{');
             let closes = matches!(character, ']' | '}');
+            // An opening bracket indents what follows it, and a closing one is itself indented
+            // less.
             depth = depth + usize::from(has_opened) - usize::from(closes);
 
             // Start a line after an opening bracket or a comma, and before a closing bracket. An

@@ -28,6 +28,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     }
 
     let data = &status.data;
+    // The other phases are no fault: the bot is still synchronising, or has no peer to ask.
     let data_tone = if data.phase == SyncPhase::Synchronised {
         Tone::Good
     } else {
@@ -140,6 +141,8 @@ pub(crate) fn members(
     members.sort_by_key(|member| &member.name);
 
     let row = |member: &Member| {
+        // A member on another branch may be running, but exchanges no data with this bot. That
+        // matters more than its presence.
         let presence = match member.presence {
             _ if member.id == status.bot.id => Tone::Good.cell("this bot"),
             _ if is_on_other_branch(member, status) => Tone::Bad.cell("other branch"),
@@ -195,17 +198,21 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
         } else {
             Tone::Warning
         };
+        // The path is the transport, if the host has reported it, and whether the packets pass
+        // through a relay.
         let path = match (&peer.transport, peer.is_relayed) {
             (None, _) => or_dash(""),
             (Some(transport), false) => format!("{transport} direct").into(),
             (Some(transport), true) => Tone::Warning.cell(format!("{transport} relayed")),
         };
+        // The address is the one that this bot has dialled, so an inbound link has none.
         let address = match peer.address.as_deref() {
             Some(address) => address,
             None if peer.is_outbound => "-",
             None => "inbound",
         };
-        // In Plumtree, an eager link carries posts in full, and a lazy one only their ids.
+        // Posts are broadcast with Plumtree, in which an eager link carries them in full, and a
+        // lazy one only their ids.
         let posts = if peer.is_eager { "eager" } else { "lazy" };
         let age = peer.open_ms.map(duration);
         let round_trip = peer.round_trip_ms.map(|rtt| format!("{rtt} ms"));
@@ -263,6 +270,7 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
     let needed = match thresholds.early_yes {
         Some(early) if early <= thresholds.min_yes => format!("{early} yes"),
         Some(early) => format!("{early} yes, or {at_deadline}"),
+        // The rules let every proposal run for its whole voting period.
         None => at_deadline,
     };
 
@@ -287,6 +295,7 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Needs", format!("{needed}, among {voters}").into()),
         ("Yes", labels(&proposal.yes).into()),
         ("No", labels(&proposal.no).into()),
+        // The block that has closed the proposal or, while it is open, has opened it.
         ("Height", proposal.height.to_string().into()),
     ]);
     Table::properties(rows)
