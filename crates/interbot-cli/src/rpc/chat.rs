@@ -69,6 +69,9 @@ fn register_messages(methods: &mut Methods) {
             chat.permissions(&params.message).await
         },
     );
+    // These two keep several bots from giving the same answer with their own plugins.
+    // `chat.observe` notes a message, and `chat.output` asks whether this bot should send the line
+    // that it caused.
     methods.add("chat.observe", |session, params: ChatObserve| {
         with_chat(&session, &params.network, |chat| {
             chat.observe(params.message)
@@ -97,6 +100,8 @@ fn register_messages(methods: &mut Methods) {
 /// it. They tell the session which messages are replayed history, and when other bots must take
 /// over its answers.
 fn register_delivery(methods: &mut Methods) {
+    // A server may replay old messages after a join. The session can then send a `PING`, whose
+    // `PONG` marks the end of the replay.
     methods.add("chat.join", |session, params: ChatHandleJoin| {
         with_chat(&session, &params.network, |chat| {
             chat.handle_join(&params.channel)
@@ -107,6 +112,7 @@ fn register_delivery(methods: &mut Methods) {
             chat.handle_pong(&params.token)
         })
     });
+    // A line was sent, or still waits for flood control. Either shows that the bot is not frozen.
     methods.add("chat.sent", |session, params: ChatHandleSent| {
         with_chat(&session, &params.network, |chat| {
             chat.handle_sent(params.receipt)
@@ -118,6 +124,7 @@ fn register_delivery(methods: &mut Methods) {
             with_chat(&session, &params.network, |chat| chat.handle_throttling())
         },
     );
+    // The last two report lines that may not have arrived, so that other bots give those answers.
     methods.add(
         "chat.disconnection",
         |session, params: ChatHandleDisconnection| {
@@ -196,8 +203,10 @@ fn register_bans(methods: &mut Methods) {
 }
 
 /// Adds the methods for factoids, the texts that chat users store under keys. They need no chat
-/// session.
+/// session. Each works on the separate factoids of `channel`, or on the common ones if that is
+/// omitted.
 fn register_facts(methods: &mut Methods) {
+    // `resolve` follows aliases, which are factoids that point to another key.
     methods.add("chat.get_fact", |session, params: ChatGetFact| async move {
         let facts = facts_of(&session, params.channel);
         facts.resolve(&params.key).await
@@ -311,6 +320,8 @@ struct OpenChat {
 }
 
 /// Starts a chat session, which lasts until the returned stream of its events is dropped.
+///
+/// An owner can ask in the chat for a move to another community. `migrator` carries that out.
 fn open(
     session: &Session,
     migrator: &Migrator,
@@ -318,6 +329,8 @@ fn open(
 ) -> Result<impl Stream<Item = Event> + use<>> {
     let network = config.network.to_ascii_lowercase();
     let state = chats(session);
+    // The lock is held until the insertion, so that concurrent requests cannot both pass the
+    // checks.
     let sessions = &mut lock(&state).sessions;
     if sessions.contains_key(&network) {
         let error = invalid(format_args!(
@@ -341,6 +354,7 @@ fn open(
         chat,
         events,
     };
+    // The stream owns `open`, so dropping it ends the session.
     Ok(stream::unfold(open, |mut open| async move {
         Some((open.next().await?, open))
     }))
