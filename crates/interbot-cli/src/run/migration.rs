@@ -145,7 +145,9 @@ impl Applications {
     pub(super) async fn next_admitted(&mut self, bot: &Bot, log: &Log) -> Migration {
         let migrator = &self.migrator;
 
-        // First report on a migration of an earlier run, unless a new request supersedes it.
+        // First report on a migration of an earlier run, unless a new request supersedes it. A
+        // request that is already queued goes first. `next` is the request to handle, or `None` if
+        // one must be awaited.
         let mut next = tokio::select! {
             biased;
             request = self.requests.recv() => request,
@@ -162,6 +164,8 @@ impl Applications {
             let (migration, notice) = match self.apply(bot, &invitation, log).await {
                 Ok(started) => started,
                 Err(error) => {
+                    // The requester may not be waiting for the reply, so the failure is also
+                    // published as a report.
                     migrator.conclude(&migration_failure(&error), log);
                     let _ = reply.send(Err(error));
                     continue;
@@ -169,7 +173,8 @@ impl Applications {
             };
             let _ = reply.send(Ok(notice));
 
-            // Wait for the admission. A failure or a newer request ends this application.
+            // Wait for the admission, and publish what delays it. A failure or a newer request ends
+            // this application.
             tokio::select! {
                 outcome = migration.admitted(|delay| migrator.publish(delay, log)) => match outcome {
                     Ok(()) => return migration,
@@ -177,6 +182,7 @@ impl Applications {
                 },
                 request = self.requests.recv() => next = request,
             }
+            // The application runs in a second node, which must stop before the next one can start.
             migration.cancel().await;
         }
     }

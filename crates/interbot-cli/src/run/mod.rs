@@ -148,8 +148,10 @@ impl StartVerb {
     /// Applies the options to `config`, starts the bot, and warns of options that have no effect.
     async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
         let args = self.bot();
+        // Keep the settings of the file, to find out below which options are not saved in it.
         let stored = config.settings.clone();
         config.settings.apply(&args.network);
+        // A bot that is a part of another program opens no port unless it is told to.
         if args.embedded {
             config.settings.listen_only_on_request();
         }
@@ -159,6 +161,7 @@ impl StartVerb {
         // can still end a wait for standard input.
         let invitation = match self {
             Self::Join { invitation, .. } => read_invitation(invitation, output)?,
+            // The other subcommands have none. The empty text causes no warning below.
             _ => String::new(),
         };
         if let Some(warning) = relay::invitation_warning(&config.settings, &invitation) {
@@ -168,6 +171,9 @@ impl StartVerb {
         let service = Service::new(config, output, args).await?;
         let instance = self.start_bot(&service, &invitation, output).await?;
 
+        // A member's name is in the member list, and the option does not change it. A parent
+        // process passes the same options at every start, so with `--rpc` the warning would recur
+        // each time after a rename.
         if let (Some(name), Ok(status)) = (&args.name, instance.bot.status().await)
             && status.is_member
             && status.bot.name != *name
@@ -229,10 +235,13 @@ impl StartVerb {
                 community: Some(community),
                 ..
             } => {
+                // With a member list, the builder would create a missing key. That key would not be
+                // on the list, and `run` must never create one.
                 crate::keys::require(&service.config.data_dir)?;
                 let builder = with_members(builder, community, MemberList::read(file)?);
                 service.start(builder).await
             }
+            // By default, the builder resumes the stored community.
             Self::Run { .. } => service.start(builder).await,
         }
     }

@@ -17,7 +17,10 @@ pub(crate) struct Network {
 }
 
 impl Network {
+    /// Checks `settings` for contradictions and malformed addresses, before anything is started.
     pub(super) fn new(settings: &Settings) -> Result<Self> {
+        // By default, iroh is left out silently where it cannot work. If the owner has named it,
+        // that is an error instead.
         if settings.transports.contains(&TransportName::Iroh) {
             if settings.proxy.is_some() {
                 return Err(invalid("iroh uses UDP, which cannot go through the proxy")
@@ -30,8 +33,8 @@ impl Network {
             }
         }
 
-        // The builder accepts any scheme once it has a transport that is not built in, such as
-        // iroh. So a mistyped address must be rejected here.
+        // The builder accepts any scheme once it has a transport that the host crate does not
+        // provide, such as iroh. So a mistyped address must be rejected here.
         for address in &settings.advertise {
             interbot_host::check_address(address)?;
         }

@@ -39,6 +39,8 @@ pub(crate) struct Relays {
 
 impl Relays {
     pub(super) fn new(settings: &Settings) -> Result<Self> {
+        // An iroh:// address in --advertise only says where this bot's own relay is. The relay of
+        // another bot belongs in --relay.
         let is_advertised = settings.advertise.iter().any(|address| is_relay(address));
         if is_advertised && settings.serve_relay.is_none() {
             let message = "an iroh:// address is advertised, but this bot runs no relay";
@@ -128,6 +130,10 @@ impl Relays {
 }
 
 /// Returns the configurations for a node that only dials, and for the one that other bots dial.
+///
+/// The former is for a migration, which runs further nodes with the bot's key. A relay delivers
+/// packets only to the newest connection of a key, so `dial_only` keeps these nodes from
+/// registering at the bot's relay. Only the latter runs a relay of its own.
 #[cfg(feature = "iroh")]
 fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
     let mut client = IrohConfig::new();

@@ -47,6 +47,8 @@ pub(crate) struct Instance {
 }
 
 impl Service {
+    /// Checks the settings, binds the port for metrics, and installs the signal handlers. The bot
+    /// is not started yet.
     pub(super) async fn new(config: Config, output: Output, args: &BotArgs) -> Result<Self> {
         let network = Network::new(&config.settings)?;
         let monitoring = match config.settings.metrics {
@@ -55,7 +57,8 @@ impl Service {
         };
 
         // By default, a write beyond the file size limit kills the process with SIGXFSZ. With a
-        // handler, it fails like a write to a full disk. The handler outlives its listener.
+        // handler, it fails like a write to a full disk. Tokio never removes a handler, so the
+        // stream that it returns can be dropped.
         #[cfg(unix)]
         drop(tokio::signal::unix::signal(
             rustix::process::Signal::XFSZ.as_raw().into(),
@@ -122,6 +125,7 @@ impl Service {
         Ok(Instance {
             bot,
             server,
+            // Only `join` changes this.
             is_applying: false,
         })
     }
@@ -158,6 +162,7 @@ impl Service {
         // Wherever the bot is stopped below, the server is polled too, so that it tells its
         // clients.
         let mut server = std::pin::pin!(server.serve());
+        // Neither alternative ever completes. The future is polled only to serve the requests.
         let monitoring = async {
             match &self.monitoring {
                 Some((listener, _)) => http::serve(listener, Monitoring(bot.clone())).await,
@@ -165,6 +170,7 @@ impl Service {
             }
         };
         let migration: Migration = tokio::select! {
+            // The server ends when the bot has stopped, for example on a client's request.
             outcome = &mut server => return outcome.map(|()| None),
             never = monitoring => match never {},
             () = &mut self.shutdown => return tokio::join!(bot.stop(), server).0.map(|()| None),
@@ -178,6 +184,7 @@ impl Service {
         // Another community has admitted the bot. Move it, and start it again.
         let finish = async {
             self.applications.finish(migration, &self.log).await;
+            // `finish` stops the bot unless it fails early. The server ends only after that stop.
             let _ = bot.stop().await;
         };
         let _ = tokio::join!(finish, server);
@@ -205,6 +212,7 @@ impl Service {
         }
         text += &format!(": {}", views::membership(&status).text);
         let started = json!({ "type": "started", "status": status, "metrics": metrics });
+        // The log prints `started` with `--json`, and otherwise the text.
         self.log.entry(started, Some(escape(&text)));
 
         if let Some(problem) = crate::doctor::permission_problem(&self.config.data_dir) {
@@ -218,6 +226,8 @@ impl Service {
             self.log
                 .notice(&format!("Metrics are at http://{address}/metrics"));
         }
+        // Tell a founder that is still alone what to do next. A fixed member list has no
+        // invitations.
         if status.is_member && status.members == 1 && !status.has_fixed_members {
             self.log.notice(
                 "Leave this running. To add a bot, run `interbot invite` in another terminal.",
@@ -227,8 +237,8 @@ impl Service {
     }
 }
 
-/// Waits until the bot's application to join has failed for good. Returns `None` if the bot stops
-/// first, or should keep running.
+/// Waits until the bot's application to join has failed in a way that this process cannot overcome.
+/// Returns `None` if the bot stops first, or should keep running.
 async fn application_failure(bot: &Bot) -> Option<Error> {
     let has_failed = |progress: &JoinProgress| {
         matches!(
@@ -257,6 +267,8 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
             return Some(error.with_hint(progress.message));
         }
 
+        // Other events, and errors of the subscription, are skipped. The stream ends when the bot
+        // stops.
         if let Ok(Event::JoinProgress(progress)) = events.next().await? {
             latest = Some(*progress);
         }
