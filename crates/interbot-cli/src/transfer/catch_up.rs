@@ -34,8 +34,11 @@ pub(super) enum Requirement {
 }
 
 impl CatchUpArgs {
-    /// Waits until the bot meets `requirement`. Fails with [`ErrorKind::Unavailable`] on a timeout,
-    /// and at once if the bot is outdated.
+    /// Waits until the bot meets `requirement`. With `--no-wait`, it only warns if the bot does
+    /// not.
+    ///
+    /// Fails with [`ErrorKind::Unavailable`] on a timeout, and at once with
+    /// [`ErrorKind::UnsupportedVersion`] if the bot is outdated.
     pub(super) async fn wait(&self, session: &Session, requirement: Requirement) -> Result<()> {
         let start = Instant::now();
         let mut is_announced = false;
@@ -65,6 +68,7 @@ impl CatchUpArgs {
 
             if start.elapsed() >= QUIET_WAIT && !is_announced {
                 is_announced = true;
+                // The obstacle can contain the names of other members.
                 let message = escape(&format!("Waiting, because {obstacle}."));
                 session.output.note(&message);
             }

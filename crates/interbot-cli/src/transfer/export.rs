@@ -70,7 +70,8 @@ impl ExportArgs {
         };
         kinds.retain(|kind| self.kind.is_none_or(|chosen| chosen == *kind));
         if kinds.is_empty() {
-            // Scan all the same, so that an invalid name is reported as an error.
+            // The namespace has no values of the wanted kind. Scan all the same, so that an invalid
+            // name is reported as an error. Any kind will do for that.
             kinds.push(self.kind.unwrap_or(Kind::Map));
         }
 
@@ -91,6 +92,7 @@ impl ExportArgs {
         if file == Path::new("-") {
             return output.raw(text.as_bytes());
         }
+        // Never overwrite a file, and report success only once the export is on the disk.
         File::create_new(file)
             .and_then(|mut file| {
                 file.write_all(text.as_bytes())?;
@@ -114,6 +116,8 @@ impl ExportArgs {
             ..Row::new(key, total)
         };
 
+        // Present counters have a request of their own. Past ones arrive like any other entries,
+        // with the total as the value, and are converted below.
         let entries = match self.at {
             Some(at) => transfer::export_past(bot, namespace, kind.into(), prefix, at).await?,
             None if kind == Kind::Counter => {

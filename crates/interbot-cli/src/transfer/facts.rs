@@ -69,6 +69,7 @@ impl ImportFactsArgs {
         })?;
         let facts = screen(facts, &mut report);
 
+        // A factoid is one chat line, so the bot joins its lines. Tell the owner how many change.
         let multiline = facts.iter().filter(|fact| fact.text.trim().contains('\n'));
         if let multiline @ 1.. = multiline.count() as u64 {
             report.note(format!(
@@ -77,6 +78,7 @@ impl ImportFactsArgs {
             ));
         }
 
+        // Existing keys are skipped, so the bot must first know those of the other members.
         self.catch_up
             .wait(session, Requirement::Synchronised)
             .await?;
@@ -136,16 +138,20 @@ fn read(file: &Path) -> Result<Vec<u8>> {
 
 /// Reads factoids from rows whose values are exported factoids or plain texts.
 fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
+    // Some editors start a file with a byte order mark, which is not part of the data.
     let text = str::from_utf8(file)
         .map_err(invalid)?
         .trim_start_matches('\u{feff}');
 
     let mut facts = Vec::new();
     for Row { key, value, .. } in format.read(text)? {
+        // Try the value as an exported factoid, and then as a string.
         match (value.decode::<Fact>(), value.decode()) {
+            // `entry` validates the row as one of the factoids' namespace, and returns the key
+            // under which it is stored there. It needs the time only for other namespaces.
             (Ok(fact), _) => match import::entry("chat-facts", &key, &value, now()) {
-                // The stored key of a channel's factoid starts with the channel, which would be
-                // lost here.
+                // The stored key differs from the factoid's own only if it starts with a channel.
+                // This command writes the common factoids, so the channel would be lost.
                 Ok((stored, _))
                     if !fact
                         .key
@@ -156,6 +162,7 @@ fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fac
                     report.reject(key, error.with_hint("use `interbot import chat-facts`"));
                 }
                 // An export also has the factoids that were forgotten recently, with empty texts.
+                // They are left out.
                 Ok(_) if fact.text.is_empty() => {}
                 Ok(_) => facts.push(fact),
                 Err(error) => report.reject(key, error),

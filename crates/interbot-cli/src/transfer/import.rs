@@ -60,6 +60,7 @@ impl ImportArgs {
                     "nothing was written; check --format, and see `interbot help import`",
                 )
             })?;
+        // If neither a row nor the command gives a kind, `group_by_kind` assumes a map.
         let is_kind_guessed =
             self.default_kind().is_none() && rows.iter().any(|row| row.kind.is_none());
         let mut groups = self.group_by_kind(rows)?;
@@ -77,6 +78,7 @@ impl ImportArgs {
             self.check_map_is_meant(session).await?;
         }
 
+        // The report uses this sentence to explain its count of skipped rows.
         let skipped = match (self.overwrite, self.restore_deleted) {
             (true, _) => "Keys that have the same value are skipped",
             (false, true) => "Keys that exist are skipped (see --overwrite)",
@@ -161,9 +163,12 @@ impl ImportArgs {
 
     /// Keeps the per-author rows that this bot is to write as its own.
     ///
-    /// Copying a row endorses it. Without `--author`, only two sorts of rows are kept: those of
-    /// this bot, and the exporting bot's own. The latter are skipped too if that bot is another
-    /// member, because they would then count twice.
+    /// A bot can write only its own value for a key, so copying another bot's row endorses it. Rows
+    /// without an author are always kept. Of the others, `--author` keeps those of that bot.
+    ///
+    /// Without the option, this bot's rows are kept, and so are those that the exporting bot has
+    /// marked as its `own`, unless it is another member. Its values are then in the community
+    /// already, and would count twice.
     async fn select_author(
         &self,
         session: &Session,

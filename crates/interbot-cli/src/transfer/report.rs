@@ -68,6 +68,7 @@ impl Report {
         self.notes.push(message);
     }
 
+    /// Formats the report for people: the counts, the notes, and the first rejected entries.
     fn describe(&self) -> String {
         let Self {
             written,
@@ -90,6 +91,8 @@ impl Report {
             let _ = write!(text, "\n{}", escape(note));
         }
 
+        // A key comes from the file, and may have been rejected for its length. Show only its first
+        // 128 characters.
         for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
             let line = escape(&format!("rejected `{key:.128}`: {error}"));
             let _ = write!(text, "\n{line}");
