@@ -1,4 +1,7 @@
 //! Subcommands for logs and sets.
+//!
+//! A *log* is a namespace of records, each of which gets a short id when it is appended. A *scope*,
+//! such as a channel, selects a separate log within the namespace.
 
 use std::time::Duration;
 
@@ -146,7 +149,8 @@ pub(crate) struct ElementArgs {
 
 impl SetVerb {
     pub(super) async fn execute(self, session: &Session) -> Result<()> {
-        // A set is a map whose keys are the elements, each with the value `true`.
+        // A set is a map whose keys are the elements, each with the value `true`. A map is also the
+        // default of the requests that name no kind.
         let kind = MergeKind::LastWriterWins;
 
         match self {
@@ -166,6 +170,7 @@ impl SetVerb {
                 confirm(session, session.request(request).await?.is_some(), missing)
             }
             Self::List { namespace } => {
+                // The empty prefix selects all keys.
                 let entries = scan_entries(&session.client, &namespace, kind, "").await?;
                 let elements: Vec<_> = entries.into_iter().map(|entry| entry.key).collect();
                 session.output.print(&elements, || {

@@ -1,4 +1,7 @@
 //! Subcommands for the replicated key-value store.
+//!
+//! Each bot keeps a *history* of the values that were replaced, deleted or voided. A value is
+//! *void* if its author was removed or demoted with a cutoff before its date.
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -279,6 +282,7 @@ impl DataVerb {
                 let request = api::Watch::new(namespace)
                     .with_kind(kind)
                     .with_prefix(prefix);
+                // `follow` prints each event, and nothing else is to be done with it.
                 session.follow(request, count, async |_| Ok(())).await
             }
 

@@ -1,4 +1,7 @@
 //! Subcommands for members, invitations and voting.
+//!
+//! A *voter* is a member with a vote. A *learner* has none but can write data, and a *reader* can
+//! only read. The flag `yes` of a subcommand skips its confirmation, and is not a vote.
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -288,6 +291,7 @@ impl MembershipVerb {
             } => {
                 let change = change.resolve(session).await?;
                 if !yes {
+                    // This is a dry run, which returns the warnings about the change.
                     let check = api::CheckProposal::new(change.clone());
                     confirm_despite(session, &session.request(check).await?, "Propose it?")?;
                 }
@@ -333,6 +337,7 @@ impl MembershipVerb {
                 }
                 submit(session, api::Resign::new()).await
             }
+            // Leaving also gives up the vote, so the community runs the same risk.
             Self::Leave(Confirmation { yes }) => {
                 warn_of_resignation(session).await?;
                 if !yes {
@@ -464,6 +469,7 @@ async fn rename(session: &Session, member: Option<String>, name: String) -> Resu
     result
 }
 
+/// Creates an invitation, and prints it with advice. A `lifetime` of `None` selects the default.
 async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) -> Result<()> {
     let role = match role {
         Invited::Voter => InvitedRole::Voter,
@@ -483,8 +489,8 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         "Send this privately. It admits one bot until {}, with `interbot join -`.",
         time(created.expires_at)
     ));
-    // An invitation to rejoin is for a bot that is a member already. It admits nobody, and cannot
-    // be revoked.
+    // An invitation to rejoin is for a bot that is a member already. It only leads that bot back to
+    // the community, and cannot be revoked.
     if role != InvitedRole::Rejoin {
         output.note(&format!(
             "To take it back, run `interbot revoke {}`.",

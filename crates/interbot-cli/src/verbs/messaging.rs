@@ -92,6 +92,7 @@ impl MessagingVerb {
                     .await
             }
             Self::Subscribe { topic, count } => {
+                // `follow` prints each event, and then calls the closure, which has nothing to add.
                 session
                     .follow(api::Subscribe::new(topic), count, async |_| Ok(()))
                     .await
@@ -101,6 +102,8 @@ impl MessagingVerb {
                 let request =
                     api::SendMessage::new(member, body.read()?).with_ttl_ms(ttl.map(millis));
                 session.perform(request).await?;
+                // The request succeeds once the message is stored, which does not mean that it has
+                // left this bot.
                 if session.request(api::GetStatus::new()).await?.links == 0 {
                     session.output.warning(
                         "no other member is connected. The message is stored, and is sent when one \
@@ -110,6 +113,8 @@ impl MessagingVerb {
                 Ok(())
             }
             Self::Inbox { acknowledge, count } => {
+                // Acknowledging deletes a message. It follows the printing, so that a failure in
+                // between loses nothing.
                 let after = async |event: &Event| match event {
                     Event::Message(message) if acknowledge => {
                         session
@@ -127,6 +132,8 @@ impl MessagingVerb {
                 result,
                 count,
             } => {
+                // The command is registered for as long as the subscription lasts. Each call
+                // arrives as an event, and gets this same result.
                 let result = result.read()?;
                 let after = async |event: &Event| {
                     if let Event::Invocation(call) = event {

@@ -88,6 +88,7 @@ impl StatusVerb {
                     .await
             }
             Self::Events { count } => {
+                // `follow` prints each event, and then calls the closure, which has nothing to add.
                 session
                     .follow(api::Events::new(), count, async |_| Ok(()))
                     .await
@@ -100,6 +101,8 @@ impl StatusVerb {
                     .await
             }
             Self::Connect { member, address } => {
+                // The bot stores an address without knowing its syntax, so reject a mistyped one
+                // here.
                 interbot_host::check_address(&address)?;
                 session
                     .show(api::Connect::new(member, address), |()| {
