@@ -23,7 +23,9 @@ pub(crate) struct RestoreArgs {
     replace: bool,
 }
 
+/// Writes a backup to the new `file`, whether or not the bot is running.
 pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Result<()> {
+    // Unlike `exists`, this also finds a symbolic link whose target is missing.
     if file.symlink_metadata().is_ok() {
         return Err(invalid(format_args!("{} already exists", file.display()))
             .with_hint("a backup overwrites nothing; choose another name"));
@@ -35,9 +37,11 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
             warn_of_future_entries(&client, output).await;
             fetch(&client, &config.data_dir, file).await?
         }
+        // No bot is running, so this process can lock the directory and read it.
         Err(error) if error.kind == ErrorKind::Stopped => {
             let dir = DataDir::open(&config.data_dir)?;
             dir.back_up(file)?;
+            // `state` holds the ledger and the data. After `keygen`, there is only the key.
             if !dir.path().join("state").exists() {
                 output.warning("the data directory has no stored state, so the backup has no data");
             }
@@ -88,8 +92,10 @@ async fn fetch(client: &Client, data_dir: &Path, file: &Path) -> Result<Backup> 
     Backup::save(source, file)
 }
 
+/// Installs a backup in `data_dir`, and tells the owner what to expect from the restored bot.
 pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Result<()> {
     let backup = Backup::open(&args.file)?;
+    // Only `replace` can set stored state aside. It returns the path where that is kept.
     let restored = match args.replace {
         true => backup.replace(data_dir),
         false => backup.restore(data_dir).map(|()| None),

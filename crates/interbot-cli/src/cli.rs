@@ -109,9 +109,10 @@ impl Cli {
         let session = async || Session::connect(&config()?.data_dir, output).await;
 
         match self.verb {
-            // An error in the configuration is passed on, so that `--rpc` can report it to the
-            // parent process.
+            // This gets the configuration as a `Result`, because with `--rpc` it must report an
+            // error in it to the parent process.
             Verb::Start(verb) => verb.execute(config(), output).await,
+            // This connects by itself, because `ready` waits for a bot that has not started yet.
             Verb::Status(verb) => verb.execute(&config()?.data_dir, output).await,
             Verb::Membership(verb) => verb.execute(&session().await?).await,
             Verb::Data(verb) => verb.execute(&session().await?).await,

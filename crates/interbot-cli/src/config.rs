@@ -291,10 +291,14 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// Determines the data directory, and reads the settings. They come from the explicit file,
+    /// which `--config` names, or else from `config.toml` in that directory. The two are never
+    /// merged.
     pub(crate) fn load(args: &ConfigArgs) -> Result<Self> {
         let explicit = args.config.as_deref().map(Settings::read).transpose()?;
 
-        // The option takes precedence over `data-dir` in an explicit file, which is relative to it.
+        // `--data-dir` takes precedence over `data-dir` in the explicit file. A relative path there
+        // starts at the directory of that file.
         let configured_dir = || {
             let base = args.config.as_deref()?.parent()?;
             Some(base.join(explicit.as_ref()?.data_dir.as_ref()?))

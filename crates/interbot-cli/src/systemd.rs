@@ -43,6 +43,7 @@ pub(crate) struct UnitArgs {
 
 /// Prints a unit that runs the bot with its configuration file.
 pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Result<()> {
+    // The unit executes `interbot run`, which fails unless the bot already has a key.
     crate::keys::require(&config.data_dir)?;
 
     let user = match &args.user {
@@ -73,6 +74,7 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
         .map(|address| address.socket)
         .chain(config.settings.metrics)
         .chain(config.settings.serve_relay);
+    // Port 0 lets the system choose a free port, which needs no privilege.
     let is_privileged = ports
         .map(|address| address.port())
         .any(|port| (1..1024).contains(&port));
