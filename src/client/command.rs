@@ -162,7 +162,8 @@ impl Bot {
         let bot = self.detached();
         let handler = Arc::new(handler);
         // Registering opens a subscription. Its response goes to the caller of this method, and its
-        // events, one for each call, go to the task.
+        // events, one for each call, go to the task. Other events carry no call, and are skipped
+        // (`None`).
         let (registered, mut invocations) = bot.open(
             request.into(),
             output::<api::RegisterCommand>,
@@ -173,6 +174,8 @@ impl Bot {
         );
 
         self.spawn(async move {
+            // The stream yields no errors. It ends when the registration is refused, replaced or
+            // withdrawn, or when the bot stops.
             while let Some(Ok(invocation)) = invocations.next().await {
                 let handler = handler.clone();
                 let caller = invocation.caller.clone();
@@ -185,6 +188,7 @@ impl Bot {
                     let running = handler(caller, decoder.decode(&arguments).map_err(invalid)?);
                     Ok(Json::encode(&running.await?)?)
                 };
+                // Each call gets its own task, so that a slow handler does not delay later calls.
                 bot.spawn(serve(bot.clone(), invocation, Box::pin(work)));
             }
         });
