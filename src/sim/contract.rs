@@ -64,6 +64,8 @@ impl Monitor for NodeContract {
                 let Some(is_subscription) = state.unanswered.remove(id) else {
                     panic!("{id:?} was answered twice")
                 };
+                // A subscription has the id of its request, and is open from a successful response
+                // until `Event::Ended`.
                 if is_subscription && result.is_ok() {
                     state.subscriptions.insert(*id);
                 }

@@ -203,13 +203,16 @@ impl Network {
                 return;
             };
             let Some(segment) = stream.pipes[side].pop_arrived(now) else {
+                // Nothing more has arrived. If the writer has closed and no bytes are left in
+                // flight, the reader gets EOF.
                 if stream.pipes[side].has_ended(now) {
                     self.on_eof(index, side);
                 }
                 return;
             };
 
-            // A stream does not preserve write boundaries, so split the segment at random.
+            // A stream does not preserve write boundaries, so split the segment at random. An
+            // offset of 0 means a single read, and is always chosen in fast mode.
             let cut = self.aids.split_offset(&mut self.rng, segment.bytes.len());
             let mut rest = segment.bytes;
             if cut > 0 {
@@ -217,8 +220,9 @@ impl Network {
             }
             self.feed_bytes(to, rest);
 
-            // The delivery has made room in the socket buffer for writes that were waiting. There
-            // are no new bytes to add to them (`None`).
+            // The delivery has made room in the socket buffer for writes that were waiting, so move
+            // them there. There are no new bytes to add to them (`None`). The writer is told how
+            // many were accepted, and must then be drained.
             let has_backlog = |stream: &Stream| stream.pipes[side].has_backlog();
             if self.streams.get(index).is_some_and(has_backlog)
                 && let Some(writer) = self.pump(index, side, None)
@@ -380,11 +384,14 @@ impl Network {
 
             match output {
                 Output::Do(action) => {
+                    // The actions are hashed into a transcript, by which tests compare two runs.
                     self.aids.record(bot, self.now, &action);
                     self.execute(bot, action);
                 }
                 Output::Idle { wake_at } => {
                     let host = &mut self.hosts[bot];
+                    // The deadline is on the host's clock, which may have drifted or jumped. The
+                    // event queue is in true time.
                     host.wake_at = wake_at.map(|at| host.clock.true_time(at, self.now));
                     return self.arm_timer(bot);
                 }

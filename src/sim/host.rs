@@ -108,6 +108,8 @@ pub(super) struct HostColdState {
 impl SimHost {
     /// Creates a host that is down, and has an empty disk.
     pub(super) fn new(identity: Identity) -> Self {
+        // No fault is in effect. `Instant::ZERO` is never in the future, so the disk is not full
+        // and the host is not paused.
         let cold = HostColdState {
             identity,
             options: Vec::new(),

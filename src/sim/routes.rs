@@ -139,8 +139,8 @@ impl Network {
             link, addresses, ..
         } = dial;
 
-        // The search opens the stream as a side effect. A silent address accepts too, but no stream
-        // lies behind it.
+        // The search opens the stream as a side effect. `connect` fails if the peer is down or
+        // refuses. A silent address accepts too, but no stream lies behind it.
         let winner = addresses
             .iter()
             .find(|one| match self.route_from(bot, one) {
@@ -157,13 +157,17 @@ impl Network {
 
         let outcome = match (winner, addresses.first()) {
             (Some(address), _) => {
+                // Like a real host, tell the node which transport and address the link uses.
                 let mut path = LinkPath::new("sim");
                 path.address = Some(address.to_string());
                 self.input(bot, Input::Path(link, path));
                 // A simulated stream has no TLS session to bind the handshake to.
                 Input::Dialled(link, ChannelBinding::None)
             }
+            // No address was unreachable, so all have refused. The message names only the first.
             (None, Some(first)) => Input::Failed(link, format!("{first} refused the connection")),
+            // `start_dial` has removed the addresses that the host has no transport for, and none
+            // is left.
             (None, None) => Input::Unsupported(link, "no transport".into()),
         };
         self.input(bot, outcome);

@@ -76,6 +76,7 @@ where
     Op: Clone + Debug + DeserializeOwned + 'static,
 {
     assert!(bots > 0, "a script needs at least one bot");
+    // The report of a failure sets this variable, to replay its script and no other.
     if let Ok(text) = std::env::var(SCRIPT_VARIABLE) {
         let script = serde_json::from_str(&text)
             .unwrap_or_else(|error| panic!("{SCRIPT_VARIABLE} does not fit this test: {error}"));
@@ -83,6 +84,7 @@ where
     }
 
     // A delay is shorter than a round trip, longer than one, or long enough for links to time out.
+    // The numbers before the arrows are relative weights.
     let after_ms = prop_oneof![4 => 0..50_u16, 4 => 50..2_000_u16, 1 => 2_000..60_000_u16];
     let action = prop_oneof![
         3 => operation.prop_map(ScriptAction::Run),
@@ -97,9 +99,11 @@ where
 
     // Proptest tries to delete steps first, and simplifies the remaining ones afterwards. That can
     // make a step needless when it is too late to delete it. These flags give each step a second
-    // chance: they start as `true`, and are shrunk last.
+    // chance: they start as `true` (probability 1.0), and shrink to `false`. They come last in the
+    // tuple below, so they are shrunk last.
     let is_kept = alloc::vec![proptest::bool::weighted(1.0); MAX_STEPS];
-    // The seed is not shrunk: a smaller one yields a different run, not a simpler one.
+    // The seed is not shrunk: a smaller one yields a different run, not a simpler one. It has only
+    // 32 bits, and so is short in a report.
     (any::<u32>().no_shrink(), steps, is_kept)
         .prop_map(|(seed, steps, is_kept)| Script {
             seed: seed.into(),

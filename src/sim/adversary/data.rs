@@ -137,6 +137,8 @@ impl DataAdversary {
         now: Instant,
         f: impl FnOnce(&mut Replica, Now),
     ) -> AdversaryOutput {
+        // The adversary is given only the monotonic time. Its wall clock is the reading at its
+        // start plus the time since then.
         let elapsed_ms = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
         let clocks = Now {
             instant: now,
@@ -148,6 +150,7 @@ impl DataAdversary {
         while let Some(action) = self.replica.poll() {
             match action {
                 DataAction::HasMessages(link) => {
+                    // The action only names the link. The messages have to be fetched one by one.
                     while let Some(message) = self.replica.next_message(now, link) {
                         if let Some(message) = self.tamper(link, message) {
                             let mut bytes = BytesMut::new();

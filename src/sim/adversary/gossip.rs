@@ -54,9 +54,10 @@ impl GossipAdversary {
     ) -> Self {
         let offset_ms = match attack {
             Attack::ClockOffset { days } => i64::from(days) * DAY_MS,
-            // HEADs are ordered by incarnation, which is derived from the wall clock at the start
-            // (H-1, H-2). Peers would drop the clone's HEADs if they were older than the
-            // original's. A later start makes them newer, which the original must detect (H-8).
+            // HEADs are ordered by incarnation, a number for one run of a bot that is derived from
+            // the wall clock at its start (H-1, H-2). Peers would drop the clone's HEADs if they
+            // were older than the original's. Starting a minute later makes them newer, which the
+            // original must detect (H-8).
             Attack::DuplicateIdentity { .. } => 60_000,
             _ => 0,
         };
@@ -75,8 +76,11 @@ impl GossipAdversary {
             None,
         );
         let members: Arc<[BotId]> = config.members.iter().copied().collect();
-        // Without a ledger, a HEAD identifies the membership by a hash of the member list.
+        // A HEAD names the membership that its author knows, as an `Epoch`. The adversary follows
+        // no ledger, so it uses a hash of the member list, like a bot of a fixed community.
         heads.set_members(clocks, Epoch::of_list(&*members), members);
+        // A HEAD also refers to its author's name and addresses. If these exceed their size limits,
+        // the adversary runs without announcing them.
         if let Ok(info) = BotInfo::new("adversary", config.addresses.clone()).to_bytes() {
             heads.set_info_bytes(clocks, info);
         }
@@ -234,6 +238,7 @@ impl GossipAdversary {
         while let Some(action) = plumtree.poll() {
             let (id, bytes) = match action {
                 PlumtreeAction::Forward { link: id, bytes } => {
+                    // Plumtree treats a post as opaque bytes, but censoring depends on its author.
                     let Ok(post) = Post::decode(&bytes) else {
                         continue;
                     };
@@ -246,6 +251,10 @@ impl GossipAdversary {
                     link: id,
                     mut message,
                 } => {
+                    // The ids in an IHAVE do not reveal the authors, so only an attack that censors
+                    // all authors can tell which to remove. The empty IHAVE is still sent. A
+                    // neighbour that gets no control message assumes that its peer only floods
+                    // (S-1).
                     let withholds_all =
                         self.attack == Attack::SelectiveForwarder { drops_one_in: 1 };
                     if withholds_all && let PlumtreeMessage::IHave { ids } = &mut message {

@@ -229,11 +229,15 @@ impl Adversary {
                 .with_params(params)
                 .expect("there are no credentials");
 
-        // Both sequencers start from the same counter, so they assign the same post ids.
+        // Both sequencers start from the same counter, so they assign the same post ids. An id has
+        // an incarnation, which identifies one run of the author, and a sequence number from 1. The
+        // adversary stores no counter, so it draws its incarnation at random.
         let counter = PostCounter {
             incarnation: Random::derive(seed, "adversary incarnation").u64(),
             next_seq: 1,
         };
+        // The sequencers only sign. Received posts are tracked in `self.cursors`, so their own
+        // delivery cursors stay empty.
         let sequencers = || {
             let members = config.members.clone();
             PostSequencer::new(
@@ -618,6 +622,7 @@ impl Adversary {
             return self.send_all(now, forwarded.unwrap_or_default());
         }
 
+        // Record the post for the host's history, and keep the latest ones for `Attack::Replayer`.
         self.events
             .push(Event::Broadcast(PostDelivery::Post(post.clone(), from)));
         if self.received.len() == MAX_REPLAY_POSTS {
@@ -625,11 +630,14 @@ impl Adversary {
         }
         self.received.push_back(post.clone());
 
-        // An adversary that runs Plumtree has left the relaying to it. The others flood.
+        // `forwarded` is `Some` if the adversary runs Plumtree, which has then chosen the links.
+        // The others flood: they send the post on every link but the one that has brought it.
         if let Some(messages) = forwarded {
             return self.send_all(now, messages);
         }
         let is_censored = self.attack.withholds(id.author.as_bytes()[0]);
+        // A silent adversary sends nothing. A slowloris sends one byte per second, so relayed posts
+        // would only pile up in `withheld`.
         if is_censored || matches!(self.attack, Attack::Silent | Attack::SlowLoris) {
             return;
         }
@@ -648,7 +656,8 @@ impl Adversary {
         let links: Vec<LinkId> = self.links().map(|(link, _)| link).collect();
         match self.attack {
             Attack::Flooder { posts_per_second } => {
-                // This runs ten times per second.
+                // This runs ten times per second. A flooder does not equivocate, so it signs no
+                // twins (`false`).
                 for _ in 0..posts_per_second.div_ceil(10) {
                     let post = self.sign(b"flood", false);
                     for link in &links {
@@ -689,6 +698,7 @@ impl Adversary {
                     }
                 }
             }
+            // The other attacks have no interval, and only react to messages.
             _ => {}
         }
     }
@@ -724,6 +734,9 @@ impl Adversary {
         if reason != CloseReason::Disconnected {
             self.actions.push_back(Action::CloseLink { link: id });
         }
+        // Record the end for the host's history. The peer is known only if the handshake has
+        // authenticated it. The last three fields are placeholders: `retry_at` does not show the
+        // redial below.
         let peer = state
             .as_ref()
             .and_then(|state| state.link.peer())

@@ -127,7 +127,8 @@ impl Sim {
                 .await;
 
             // The sponsor's invitation counts as its yes (M-61), so only the others have to vote.
-            // They can do so once the applicant has learned the number of the proposal.
+            // They can do so once the applicant has learned the number of the proposal. Poll its
+            // status every two seconds until it is a member, and cast the votes only once.
             let mut has_voted = false;
             while !bot.status().await?.is_member {
                 if let Some(number) = bot.status().await?.joining.and_then(|state| state.proposal)
@@ -137,7 +138,8 @@ impl Sim {
                     // The other voters have to learn of the proposal first.
                     self.settle().await;
                     for voter in self.others_in_community(sponsor) {
-                        // The vote fails on a learner, or if the proposal has already passed.
+                        // The result is ignored (`detach`). The vote fails on a bot that is no
+                        // voter, such as the applicant, or if the proposal has already passed.
                         voter.vote(number, Choice::Yes).detach();
                     }
                 }

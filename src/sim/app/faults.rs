@@ -40,7 +40,8 @@ pub(super) struct FaultState {
 }
 
 impl Sim {
-    /// Injects `fault` into `bot`, as a step of a [`Script`](super::Script) does.
+    /// Injects `fault` into `bot`, as a step of a [`Script`](super::Script) does. Healing,
+    /// latencies and skipping time affect all bots, whichever is given.
     ///
     /// This waits only for an orderly shutdown, and for [`Fault::FastForward`].
     pub async fn inject(&self, bot: &Bot, fault: Fault) {
@@ -82,6 +83,7 @@ impl Sim {
             Fault::FillDisk { ms } => self.fill_disk(bot, millis(ms)),
 
             Fault::SetClockOffset { seconds } => {
+                // Offsets and jumps of a clock are passed in milliseconds.
                 self.set_clock_offset(bot, i64::from(seconds) * 1000);
             }
             Fault::JumpClock { seconds } => {
@@ -115,6 +117,8 @@ impl Sim {
             }
             Fault::RestoreBackup => {
                 let backup = self.world().faults.backups.get(&index).cloned();
+                // Without a backup, the bot gets the default, an empty disk. Replacing the disk
+                // crashes the bot, so it has to be started again.
                 self.replace_disk(bot, &backup.unwrap_or_default());
                 self.ensure_running(bot);
             }

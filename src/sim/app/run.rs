@@ -171,6 +171,8 @@ impl Sim {
             let mut has_progressed = false;
 
             if let Some(waker) = test_woken.take() {
+                // The flag tells the watchdog that a sleep which starts now belongs to the test,
+                // and not to a task.
                 self.world().set_test_running(true);
                 if let Poll::Ready(output) = test.as_mut().poll(&mut Context::from_waker(&waker)) {
                     // The test's last actions may have violated an invariant. Process what they
@@ -182,6 +184,9 @@ impl Sim {
                 has_progressed = true;
             }
 
+            // Move the work one step along: requests to the nodes, their outputs to the clients,
+            // and then one task. What that task requests or spawns is thus passed on before the
+            // next one runs.
             has_progressed |= self.world().submit_requests();
             has_progressed |= self.dispatch();
             has_progressed |= self.poll_one_task();
@@ -190,7 +195,8 @@ impl Sim {
             }
 
             // Virtual time passes only when nothing is left to do at this instant. Tasks that keep
-            // waking each other would therefore stop it for good.
+            // waking each other would therefore stop it for good. Count the rounds at each instant,
+            // and fail if there are too many.
             if !has_progressed {
                 self.world().advance()?;
             }

@@ -205,7 +205,9 @@ impl Sim {
             .collect();
         self.world().faults.backups = backups;
 
+        // The furthest that any wall clock has been set ahead, for the wait at the end.
         let mut max_seconds_ahead = 0;
+        // The index of the bot and the operation, for each operation in the order of starting.
         let mut started = Vec::new();
         // The results, by position in `started`. The task of each operation holds a reference until
         // it finishes or is cancelled, so the reference count tells when all have ended.
@@ -249,6 +251,7 @@ impl Sim {
             self.ensure_running(&bot);
         }
 
+        // A timeout is no failure. An operation that is still running just has no result.
         self.wait_until(COMPLETION_TIMEOUT, || Rc::strong_count(&results) == 1)
             .await;
         if max_seconds_ahead > 0 {

@@ -86,9 +86,11 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut net = Network::new(seed);
-        // Hashing every output and splitting reads test only the library, and would slow down the
-        // tests of applications.
+        // Fast mode turns off the hashing of every output and the splitting of reads. These test
+        // only the library, and would slow down the tests of applications.
         net.enable_fast_mode();
+        // With random latencies, the seed decides in which order messages on different connections
+        // arrive. A write takes time, so that a crash can come before it is durable.
         net.set_default_path(PathConfig::new(Latency::Uniform {
             min_ms: 5,
             max_ms: 50,
@@ -144,6 +146,7 @@ impl World {
         let index = self
             .find(name)
             .unwrap_or_else(|| self.net.add_stopped_host().0);
+        // The test's hook runs last, so that it can override any option.
         let mut options = Options {
             start: launch.start.clone(),
             name: name.into(),
@@ -168,11 +171,14 @@ impl World {
             driver_woken: WakeFlag::new(),
             spawned,
         };
+        // A restart replaces the previous process. A new host has the next free index.
         match self.processes.get_mut(index) {
             Some(previous) => *previous = process,
             None => self.processes.push(process),
         }
 
+        // The timeline also matches responses to requests by id, so it must forget the unanswered
+        // requests of the previous run.
         self.journal.forget_requests(name);
         self.note(Some(index), "started");
         self.net.power_on(index, Actor::Node(Box::new(node)));
@@ -194,6 +200,7 @@ impl World {
     /// over the tasks that it has spawned. Returns `true` if its driver had anything to do.
     fn submit_requests_of(&mut self, index: usize) -> bool {
         let bot = BotRef(index);
+        // The requests of a suspended host wait. Its wake flag stays set until it resumes.
         if !self.net.is_up(bot) || self.net.hosts[index].paused {
             return false;
         }
@@ -201,6 +208,7 @@ impl World {
         let Some(driver) = &mut process.driver else {
             return false;
         };
+        // Nothing new has reached the driver unless it has been woken.
         let Some(waker) = process.driver_woken.take() else {
             return false;
         };
@@ -210,6 +218,7 @@ impl World {
             if let Some(observer) = &mut self.observer {
                 observer(index, &request);
             }
+            // Describe the request first, because submitting consumes it.
             let description = Journal::describe_request(&request);
             let id = self.net.submit(bot, request);
             self.journal.add_request(at, &process.name, id, description);
@@ -223,6 +232,7 @@ impl World {
         for task in process.spawned.try_iter() {
             self.tasks.spawn(index, task);
         }
+        // `submit` only passes a request to the node. Execute the actions that have resulted.
         self.net.drain(index);
         progress.is_ready()
     }

@@ -176,6 +176,7 @@ impl Observations {
 
     /// Checks that the `items` with which a node starts are those that were written to its slot.
     fn check_start(&mut self, slot: usize, items: &[StorageItem]) -> AuditResult {
+        // Obligations end with the node's run. The expected contents of the slot outlast it.
         self.accounts.insert(slot, Account::default());
         let items = items
             .iter()
@@ -198,7 +199,9 @@ impl Observations {
             return Ok(());
         };
 
-        // A difference in a snapshot means that a confirmed write had not reached the storage.
+        // A snapshot was taken when all writes were confirmed, so a difference there means that a
+        // confirmed write had not reached the storage. Any other slot is new or was left by an
+        // orderly stop, so the host has stored or loaded its items wrongly.
         let state = match (expected.contains_key(key), found.contains_key(key)) {
             (true, true) => "outdated",
             (true, false) => "missing",
@@ -218,7 +221,8 @@ impl Observations {
         })
     }
 
-    /// Checks an input of the host, and closes the obligation that it fulfils.
+    /// Checks an input of the host and its time. Closes the obligation that the input fulfils, and
+    /// opens the one to poll.
     fn check_input(&mut self, slot: usize, now: Instant, input: &Input) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
@@ -248,12 +252,15 @@ impl Observations {
             Input::Accepted(binding) => self.accepted_bindings.push(*binding),
             Input::Dialled(link, binding) => {
                 account.overdue_at.remove(&Obligation::Dial(*link));
+                // Each TLS session has its own binding, so a repeated one is not derived from the
+                // session.
                 if *binding != ChannelBinding::None && self.dialled_bindings.contains(binding) {
                     let message = "two streams have the same channel binding";
                     return Err((WrongChannelBinding, message.into()));
                 }
                 self.dialled_bindings.push(*binding);
             }
+            // The end of a link answers its dial, and its remaining bytes need no report.
             Input::Disconnected(link) | Input::Failed(link, _) | Input::Unsupported(link, _) => {
                 account.forget_link(*link)
             }
@@ -265,7 +272,10 @@ impl Observations {
         Ok(())
     }
 
-    /// Opens the obligation that an output of the node puts on its host.
+    /// Updates the obligations of the host for an output of the node: most actions open one, and
+    /// `Idle` and `Stopped` close some. Also records what later inputs and starts are compared
+    /// with: the bytes sent, the items written and the acceptable answers to loads. The only defect
+    /// that it reports itself is a reused random seed.
     fn check_output(&mut self, slot: usize, output: &Output<Action>) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
@@ -280,6 +290,8 @@ impl Observations {
                     account.wake_at = *wake_at;
                     account.overdue_at.remove(&Obligation::Timeout);
                     if let Some(at) = wake_at {
+                        // `at` is on the host's clock, and obligations are in the time of the
+                        // check. The grace period starts when the timer is due.
                         let deadline = overdue_at + at.since(account.now);
                         account.overdue_at.insert(Obligation::Timeout, deadline);
                     }
@@ -319,6 +331,7 @@ impl Observations {
                 Obligation::Persisted
             }
             Output::Do(Action::Load { key }) => {
+                // A load must return the latest write, even if that is not durable yet.
                 let answers = [storage.get(key).cloned()].into();
                 account
                     .loads
@@ -327,13 +340,17 @@ impl Observations {
                     .push_back(answers);
                 Obligation::Loaded(key.clone())
             }
+            // The host drops a node that has stopped, and owes it nothing more.
             Output::Do(Action::Stopped) => {
                 account.overdue_at.clear();
                 return Ok(());
             }
+            // The other actions call for no input in return.
             Output::Do(_) => return Ok(()),
         };
 
+        // An obligation that is already open keeps its deadline. Otherwise a stream of sends or
+        // writes would hide a host that never reports any.
         account.overdue_at.entry(obligation).or_insert(overdue_at);
         Ok(())
     }

@@ -156,10 +156,12 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
             message,
         });
     }
+    // The sleep spans many ticks, so the host has to wake the node for it.
     check.step("waiting for a timer", founder.sleep(20 * TICK))?;
 
     // A second bot tests the streams. Large values fill a link's send window, which tests
-    // backpressure, and are not kept in memory, which tests loads.
+    // backpressure, and are not kept in memory, which tests loads. The invitation counts as the
+    // founder's yes, so the bot is admitted without a separate vote.
     let invitation = check.step("inviting a bot", founder.invite())?;
     let start = Start::Join {
         invitation: Box::new(
@@ -174,7 +176,8 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     check.step("joining the community", applicant.ready())?;
     check.step("replicating large values", replicate(&founder, &applicant))?;
 
-    // Stopping the second bot makes a dial fail, and restarting it tests its stored state.
+    // Stopping the second bot makes a dial fail, and restarting it tests its stored state. Any one
+    // of its addresses will do. If it reports none, the dial is skipped.
     let address = check
         .step("reading the status", applicant.status())?
         .addresses
@@ -203,6 +206,8 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
         check.step("writing a value", write.into_future())?;
     }
     check.step("stopping a bot", founder.stop())?;
+    // These are the slots for which a copy was taken. Starting a bot is the whole test, because its
+    // monitor compares the items that it is given with those that were written.
     for slot in check.audit.snapshots() {
         let copy = check.start(slot, Start::Resume)?;
         check.step("stopping a bot", copy.stop())?;
@@ -288,6 +293,8 @@ impl<H: HostUnderTest> HostCheck<'_, H> {
                 (None, Poll::Pending) => {}
             }
 
+            // The audit has no clock. It counts the time for which the hosts have run, and finds
+            // overdue obligations by that.
             self.host.run_for(TICK);
             self.audit.advance(TICK);
             waited += TICK;

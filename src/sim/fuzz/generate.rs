@@ -87,12 +87,14 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
         6 => Input::Failed(u.arbitrary()?, u.arbitrary()?),
         7 => Input::Persisted(u.arbitrary()?),
         8 => {
-            // The node loads only keys with this prefix, which a fuzzer would rarely guess.
+            // The node loads only keys with `BLOB_PREFIX`, which a fuzzer would rarely guess. The
+            // empty prefix yields answers to loads that the node cannot have asked for.
             let key = [u.choose(&[BLOB_PREFIX, ""])?.as_bytes(), u.arbitrary()?].concat();
             let value: Option<Vec<u8>> = u.arbitrary()?;
             Input::Loaded(key.into(), value.map(Bytes::from))
         }
         9 => Input::Warning(Warning {
+            // The node only passes a warning on to its subscribers, so two kinds are enough.
             kind: *u.choose(&[WarningKind::StorageCorrupted, WarningKind::Network])?,
             member: u.arbitrary()?,
             message: u.arbitrary()?,

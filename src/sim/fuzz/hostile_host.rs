@@ -59,7 +59,10 @@ impl HostileHost {
     /// Returns an error if a node panics, responds twice to a request, stops without responding to
     /// one, or cannot restart from its stored state.
     pub fn run(&self) -> Result<(), SimFailure> {
+        // The seed is fixed, so that the run depends only on the bytes of the fuzzer.
         Sim::try_run(0, async |sim| {
+            // Learn the names that the application uses, so that generated requests can be aimed at
+            // them. This must precede its first request.
             let targets = RequestTargets::observe(&sim);
             sim.on_start(application);
             let [ann, bob] = if self.is_voting {
@@ -86,6 +89,7 @@ impl HostileHost {
             // are kept in `open`, because dropping them would cancel them.
             let mut open = Vec::new();
             for step in self.connected.iter().take(MAX_STEPS) {
+                // An earlier step may have stopped either bot.
                 let ann = sim.ensure_running(&ann);
                 let bob = sim.ensure_running(&bob);
                 match step {
@@ -102,14 +106,18 @@ impl HostileHost {
                         });
                     }
                     HostStep::PeerRequest(selector, request) => {
+                        // `subscribe` accepts any request, whether or not it opens a subscription.
+                        // Where the request names a member, that is Ann.
                         open.push(bob.subscribe(targets.aim(request, *selector, NAMES[0])));
                     }
                     HostStep::Wait { ms } => sim.sleep(Duration::from_millis((*ms).into())).await,
                     HostStep::SetClockOffset { ms } => sim.set_clock_offset(&ann, *ms),
                     HostStep::Restart => drop(sim.restart(&ann).await),
                 }
+                // Let the tasks react to the step before the next one, without advancing the time.
                 sim.sleep(Duration::ZERO).await;
             }
+            // Let the traffic and the writes of the last steps complete.
             sim.sleep(Duration::from_secs(1)).await;
 
             // The second phase: the clocks are arbitrary, and the node's actions are discarded.

@@ -196,22 +196,26 @@ impl HostileMember {
     where
         F: Future<Output = Result<(), Error>> + 'static,
     {
+        // The seed is fixed, so that the run depends only on the steps and the application.
         Sim::try_run(0, async |sim| {
             let [victim, mut member] = sim.fixed_community([VICTIM, "attacker"]).await;
             // The invariants must hold at the victim, but not at a member that breaks the protocol.
             sim.distrust(&member);
+            // The targets are learned from the victim's requests. Give its application time to make
+            // the first ones, so that the first step has something to aim at.
             let targets = RequestTargets::observe(&sim);
             sim.launch(&victim, application(victim.observed_by(observer)));
             sim.sleep(STEP_INTERVAL).await;
 
-            // Dropping a request or subscription would cancel it.
+            // Dropping a request or subscription would cancel it, so all are kept in `open`. They
+            // are sent with `subscribe`, which accepts any request.
             let mut open = Vec::new();
             for step in self.steps.iter().take(MAX_STEPS).cloned() {
                 let mut submit = |selector, request: Request| {
                     open.push(member.subscribe(targets.aim(&request, selector, VICTIM)));
                 };
-                // Most values are replaced by one of the application's shapes, so that they get
-                // past its typed handles.
+                // If the test has given shapes of the application's types, most values are replaced
+                // by one of those, so that the application can decode them.
                 let shape = |seed: ValueSeed, value: &mut Json| {
                     if let Some(shaped) = seed.value(&self.shapes) {
                         *value = shaped;
@@ -262,7 +266,8 @@ impl HostileMember {
                 sim.sleep(STEP_INTERVAL).await;
             }
 
-            // Let the last steps take effect, and check that the victim still responds.
+            // Give the last steps two more seconds to take effect, and check that the victim still
+            // responds.
             sim.sleep(8 * STEP_INTERVAL).await;
             // The application may have stopped its bot on purpose.
             if let Err(error) = victim.status().await {

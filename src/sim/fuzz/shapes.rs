@@ -62,17 +62,22 @@ fn mutate(u: &mut Unstructured<'_>, value: &mut Value) -> Result<()> {
     }
 
     match value {
+        // A null, such as an absent option, does not reveal its type. Try any scalar.
         Value::Null => *value = json_value(u, 0)?,
         Value::Bool(flag) => *flag = !*flag,
         Value::Number(old) if old.is_f64() => *value = u.arbitrary::<f64>()?.into(),
-        // A negative integer: `number` is unsigned, and the shift makes it fit an `i64`.
+        // One in four integers becomes negative. `number` is unsigned, and the shift makes it fit
+        // an `i64`. Subtracting it from -1 covers the range from -1 to `i64::MIN`.
         Value::Number(_) if u.ratio(1, 4)? => *value = (-1 - (number(u)? >> 1) as i64).into(),
         Value::Number(_) => *value = number(u)?.into(),
+        // Appending keeps the beginning of the text, so a prefix that the handler requires
+        // survives.
         Value::String(old) if u.ratio(1, 4)? => old.push_str(&text(u)?),
         Value::String(old) => *old = text(u)?,
 
         // A changed structure is more often rejected when it is decoded, and then never reaches the
-        // handler. Most changes to a container therefore go to one of its elements.
+        // handler. Most changes to a container therefore go to one of its elements. An empty one
+        // has none, and gets a scalar.
         Value::Array(items) if items.is_empty() => items.push(json_value(u, 0)?),
         Value::Array(items) => {
             let index = u.choose_index(items.len())?;

@@ -84,22 +84,28 @@ impl RequestTargets {
             shared.any(|name| IDENTIFIERS.contains(&name.as_str()))
         };
         let suitable: Vec<&RequestTarget> = targets.iter().filter(is_suitable).collect();
+        // `max(1)` avoids a division by zero. Without a suitable target this is `None`, and only
+        // the first three cases below apply.
         let target = suitable.get(usize::from(selector) % suitable.len().max(1));
 
         for (name, value) in params(&mut encoded) {
             let known = target.and_then(|target| target.get(name));
             match (name, known, &mut *value) {
                 ("member" | "to", ..) => *value = member.into(),
-                // Proposals are numbered from 1, so only a small number is likely to name one.
+                // A short run has few proposals, so an arbitrary text would never name one. They
+                // are numbered from 1: 1 to 3 may exist, and 0 is always an unknown proposal.
                 ("proposal", ..) => *value = alloc::format!("{}", selector % 4).into(),
-                // These are rarely valid by chance, and an invalid one keeps the request from
-                // reaching the other member. Half of the selectors therefore clear them.
+                // These optional fields are rarely valid by chance, and an invalid one keeps the
+                // request from reaching the other member. Half of the selectors therefore clear
+                // them.
                 ("ttl_ms" | "expires_at" | "timeout_ms" | "cursor", ..) if selector < 128 => {
                     *value = Value::Null;
                 }
                 ("key", Some(Value::Text(prefix)), Value::Text(key)) => {
                     // The target has a key or a prefix. The application may read only that very
-                    // key, so use it unchanged for about half of the requests.
+                    // key, so use it unchanged for about half of the requests. The parity of the
+                    // generated key's length serves as the coin. An empty prefix is no key, so the
+                    // generated key then stays.
                     if !prefix.is_empty() && key.len().is_multiple_of(2) {
                         key.clear();
                     }
@@ -116,11 +122,14 @@ impl RequestTargets {
                         None => pattern.clone(),
                     };
                 }
+                // The target's other fields, such as its namespace and kind, are copied as they
+                // are.
                 (_, Some(known), _) => *value = known.clone(),
                 (_, None, _) => {}
             }
         }
 
+        // If a substitute does not fit the type of its field, use the request unchanged.
         encoded.deserialized().unwrap_or_else(|_| request.clone())
     }
 }

@@ -94,14 +94,16 @@ impl Group {
             return Ok(());
         };
 
+        // The group is connected if all its bots can be reached from any one of them.
         let connected = closure(first, &bots, |from, to| {
             let to = net.id(BotRef(to));
             let is_link = |peer: &api::Peer| peer.bot.id == to && peer.state == LinkState::Open;
             net.node(BotRef(from)).peers().iter().any(is_link)
         });
 
-        // A post is pending until it has been sent on a link. A bot that is alone has no link, so
-        // its posts cannot be waited for.
+        // Report the first problem. A full disk is one only while a write waits for it, and is then
+        // named as the cause. A post is pending until it has been sent on a link. A bot that is
+        // alone has no link, so its posts cannot be waited for.
         for &bot in &bots {
             let problem = if !connected.contains(&bot) {
                 format!("is not connected to {}", subjects.name(first))

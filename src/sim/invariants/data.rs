@@ -44,15 +44,19 @@ struct Slot {
 }
 
 impl Slot {
-    /// Returns what a read at the running `bot` would find. A bot repairs a damaged blob when it
-    /// reads it, so an intact copy on the disk of any of `sources` will do.
+    /// Returns what a read at the running `bot` would find, or `LostBlob` if there is an entry but
+    /// no intact copy of its blob. A bot repairs a damaged blob when it reads it, so a copy at any
+    /// of the bots in `sources` will do.
     fn read(&self, net: &Network, bot: usize, sources: &[usize]) -> Result<Option<Json>, LostBlob> {
+        // The model does not follow counters, so a slot without an author is last-writer-wins.
         let kind = match self.author {
             Some(_) => MergeKind::PerAuthor,
             None => MergeKind::LastWriterWins,
         };
         let store = net.node(BotRef(bot)).data();
         let wall = net.clocks(bot).wall;
+        // The model also records requests that the node has refused. An invalid namespace has no
+        // values.
         let namespace = Namespace::new(kind, &self.namespace).ok();
         let found =
             namespace.and_then(|name| store.get(wall, name, self.author.as_ref(), &self.key));
@@ -63,7 +67,8 @@ impl Slot {
             Some(Value::Blob { hash, .. }) => {
                 // A node postpones some writes before it passes them to its host. The newest copy
                 // of a blob is among those, or else on the disk. A torn write may have damaged it,
-                // so check its hash.
+                // so check its hash. There is no `blob_key` if the node knows that it lacks the
+                // blob.
                 let load = |source: &usize| {
                     let node = net.node(BotRef(*source));
                     let key = node.blob_key(&hash)?;
@@ -152,6 +157,8 @@ impl DataModel {
                 }
             }
             SimObservation::Response(id, result) => {
+                // An error teaches nothing: a write that has failed stays in the model as
+                // unconfirmed.
                 match (self.awaited.remove(&(bot, *id)), result) {
                     (Some(AwaitedResponse::Append(append)), Ok(Response::Append(id))) => {
                         self.on_appended(net, subjects, bot, append, id);
@@ -160,11 +167,14 @@ impl DataModel {
                     _ => {}
                 }
             }
+            // A torn write, or a disk that was lost or replaced by a backup.
             SimObservation::StorageLost => {
                 self.damaged.insert(bot);
                 self.forget_disk(net, bot);
             }
             SimObservation::Protocol(Event::Membership(event)) => {
+                // A key that belongs to no simulated bot has no writes in the model. A member
+                // without a status has been removed.
                 if let MembershipEvent::MemberChanged { member, status, .. } = &**event
                     && let Some(member) = net.index_of(member)
                 {
@@ -199,6 +209,7 @@ impl DataModel {
         request: &Request,
     ) -> Option<AwaitedResponse> {
         // In a per-author namespace, a request that names no author is about the bot's own slot.
+        // Only a read can name one, so all writes pass `None`.
         let slot = |kind, namespace: &str, key: &str, author: Option<BotId>| Slot {
             community: subjects.bots[&bot].community,
             namespace: namespace.into(),
@@ -216,13 +227,17 @@ impl DataModel {
                 let can_expire = put.ttl_ms.is_some() || put.expires_at.is_some();
                 return Some(self.write(net, bot, slot, Some(put.value.clone()), can_expire));
             }
-            // The model does not follow counters.
+            // The model does not follow counters. A deletion is a write without a value (`None`)
+            // that cannot expire (`false`).
             Request::Delete(delete) if delete.kind != MergeKind::Counter => {
                 let slot = slot(delete.kind, &delete.namespace, &delete.key, None);
                 return Some(self.write(net, bot, slot, None, false));
             }
+            // The node chooses the record's id, so the slot is unknown until the response.
             Request::Append(append) => return Some(AwaitedResponse::Append(append.clone())),
             Request::RemoveRecord(remove) => {
+                // The records of a log are last-writer-wins entries. An id that no record can have
+                // deletes nothing.
                 let key = api::record_key(&remove.scope, &remove.id)?;
                 let slot = slot(MergeKind::LastWriterWins, &remove.namespace, &key, None);
                 return Some(self.write(net, bot, slot, None, false));
@@ -235,6 +250,7 @@ impl DataModel {
                     self.write(net, bot, slot, value, entry.expires_at.is_some());
                 }
             }
+            // No other request writes to a slot, but some can void entries that were confirmed.
             _ => self.is_in_doubt |= can_void_entries(request),
         }
         None
@@ -369,7 +385,8 @@ impl DataModel {
         }
 
         for (slot, history) in &self.slots {
-            // If no write is certain to be on a disk of this group, the group may read anything.
+            // Skip a slot that has passed this check, with no write or disturbance since. If no
+            // write is certain to be on a disk of this group, the group may read anything.
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
             let is_unchanged = history.checked == Some(net.disturbances().count());
             if is_unchanged || !history.writes.iter().any(is_held) {
@@ -442,7 +459,8 @@ impl SlotHistory {
         ids.next().is_none().then_some(first)
     }
 
-    /// Returns the writes that can determine the value: those that no held write supersedes.
+    /// Returns the writes that can determine the value: those that no held write supersedes,
+    /// directly or indirectly, and that are not clearly earlier than a held write.
     fn candidates(&self, now: Instant, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
         // A held write beats all that are clearly earlier. That is no longer certain once a
         // deletion or an expiring write is old enough to have been garbage-collected. A write whose
@@ -464,6 +482,7 @@ impl SlotHistory {
         for (id, write) in self.writes.iter().enumerate().rev() {
             let rules_out =
                 |later: &usize| is_held(&self.writes[*later]) || !candidates.contains(later);
+            // This is `false` if either time is unknown, because no `Some` is less than `None`.
             let is_clearly_earlier = write
                 .at
                 .is_some_and(|at| Some(at + CLEARLY_LATER) < latest_held_at);

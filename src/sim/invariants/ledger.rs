@@ -68,6 +68,7 @@ impl LedgerModel {
             // Record what the owner has asked for, so that `check_votes` can justify each yes.
             SimObservation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
                 // A proposal is named by its number, or by a full id that starts with its number.
+                // The forms are `7`, `#7` and `7:` with a hash.
                 let number = vote.proposal.trim_start_matches('#').split(':').next();
                 if let Some(number) = number.and_then(|number| number.parse().ok()) {
                     self.yes_votes.insert((bot, number));
@@ -87,7 +88,9 @@ impl LedgerModel {
                 self.invited.push((bot, role));
             }
 
-            // Record what can excuse a fork or conflicting signatures.
+            // Record what can excuse a fork or conflicting signatures. In a recovery, the owners
+            // replace voters that are lost, and each confirms a checkpoint of the new ledger. A bot
+            // that has lost stored state may have forgotten its blocks and what it has signed.
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
                 self.recovered.insert(subjects.bots[&bot].community);
             }
@@ -98,12 +101,14 @@ impl LedgerModel {
                 }
             }
 
+            // Nothing is promised about the ledger of a Byzantine bot.
             SimObservation::Protocol(Event::Membership(event)) if subjects.is_honest(net, bot) => {
                 return self.on_event(net, subjects, bot, event);
             }
 
-            // After a removal, the bot must refuse the key's links, and the posts that were first
-            // sent later.
+            // After a removal, the bot must refuse member links with the key, and the posts that
+            // were first sent later. An earlier post may have been accepted before the removal and
+            // be delivered after it. A post whose time of sending is unknown (`None`) passes too.
             SimObservation::Protocol(Event::LinkUp {
                 peer,
                 kind: LinkKind::Member,
@@ -138,13 +143,15 @@ impl LedgerModel {
             MembershipEvent::Committed(block) => return self.on_block(subjects, bot, *block),
             MembershipEvent::CheckpointAdopted(block) => {
                 // The checkpoint replaces the bot's ledger, so its earlier removals may no longer
-                // hold.
+                // hold. `on_start` does nothing but forget those.
                 self.on_start(bot);
                 return self.on_block(subjects, bot, *block);
             }
             MembershipEvent::Misbehaviour(evidence) if evidence.is_equivocation() => {
-                // An honest voter may contradict itself only if it has forgotten what it signed, or
-                // if a recovery has forked the ledger.
+                // Equivocation is signing two conflicting messages at one height. An honest voter
+                // may do that only if it has forgotten what it signed, or if a recovery has forked
+                // the ledger. The violation is the voter's, and not that of `bot`, which has only
+                // noticed it.
                 let height = evidence.height();
                 if let Some(voter) = subjects.honest(net, &evidence.voter())
                     && !self.amnesiac.contains(&voter)
@@ -166,6 +173,7 @@ impl LedgerModel {
                 cause,
             } => {
                 self.removals.insert((bot, *member), net.now());
+                // A proof is about a proposal. The other causes, such as leaving, have none.
                 if let StatusCause::Decision(number) = cause {
                     let is_recovered = self.recovered.contains(&subjects.bots[&bot].community);
                     return check_removal(net, subjects, bot, (*member, *number), is_recovered);
@@ -210,15 +218,18 @@ impl LedgerModel {
         bot: usize,
         decision: &Decision,
     ) -> Verdict {
+        // The ledger is needed to describe the proposal as an owner sees it, with the names by
+        // which requests refer to members.
         let Some(ledger) = net.node(BotRef(bot)).ledger() else {
             return Ok(());
         };
         let proposal = api::text::describe_proposal(ledger, &decision.proposal, Some(decision));
         let number = proposal.number;
 
-        // The author is exempt, because the command to propose includes a yes. Any other voter must
-        // have been told to vote yes, to invite a bot with that role (M-61), or to propose the same
-        // change (M-63).
+        // The author is exempt, because the command to propose includes a yes. So is a Byzantine
+        // voter, which needs no request. Any other voter must have been told to vote yes, to invite
+        // a bot with that role (M-61), or to propose the same change (M-63). A request to invite
+        // names no key, so only the role can be compared.
         let voters = proposal
             .yes
             .iter()
@@ -245,13 +256,15 @@ impl LedgerModel {
 }
 
 /// Returns `true` if an owner who proposes `change` asks for `subject`. The cutoff, the time after
-/// which a removed or demoted member's entries are void, is not compared.
+/// which a removed or demoted member's entries are void, is not compared. Erring towards `true` can
+/// only miss a violation, and never reports a false one.
 fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
     // An owner names a member by its name, or by a prefix of its id.
     let denotes = |text: &str, bot: &api::NamedBot| {
         text.eq_ignore_ascii_case(&bot.name) || bot.id.to_string().starts_with(text)
     };
 
+    // An admission, a change of role and a renaming all have the subject `SetRole`.
     match (change, subject) {
         (
             ProposedChange::Admit {
@@ -263,7 +276,7 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
         ) => {
             let is_wanted_role = match wanted {
                 Some(wanted) => wanted == role,
-                // The default is a learner or a reader. No bot gets a vote by default.
+                // The default is a learner or a reader, and never a voter.
                 None => *role != MemberRole::Voter,
             };
             *key == bot.id && is_wanted_role

@@ -56,6 +56,7 @@ impl LinkModel {
 
     /// Follows the links of `bot`, and checks their life cycle and the rate of their posts.
     pub(super) fn observe(&mut self, net: &Network, bot: usize, seen: &SimObservation) -> Verdict {
+        // `Connect` asks for a permanent link. The count never falls, so it is an upper bound.
         if let SimObservation::Request(_, Request::Connect(_)) = seen {
             self.pinned += 1;
         }
@@ -68,6 +69,8 @@ impl LinkModel {
 
         let inconsistent = |message| Invariant::LinkConsistency.violated(bot, message);
         match event {
+            // A link id is used only once in a run. This and the check of `LinkDown` apply to links
+            // of every kind, while `open` has only member links.
             Event::LinkUp { link, .. } if links.closed.contains(link) => {
                 return inconsistent(format!("opened {link:?} after closing it"));
             }

@@ -305,6 +305,8 @@ impl PostModel {
         links: &LinkModel,
         bots: &[usize],
     ) -> Verdict {
+        // Each pair occurs in both orders: `bot` has had the post, and `peer` must have got it. A
+        // bot has no link with itself, so that pair is skipped below.
         let pairs = bots
             .iter()
             .flat_map(|bot| bots.iter().map(move |peer| (*bot, *peer)));
@@ -318,7 +320,8 @@ impl PostModel {
             // have been forwarded.
             let from = since.max(self.members_changed_at) + MAX_DELIVERY_DELAY;
             // A post that may still be in transit is not lost yet. Nor does the peer accept its own
-            // posts from the broadcast.
+            // posts from the broadcast. The last two conditions excuse a post that the peer was
+            // allowed to skip, or that `bot` could no longer supply.
             let is_lost = |(at, id): &&(Instant, PostId)| {
                 let is_due = from < *at && *at + MAX_TRANSIT_TIME <= net.now();
                 is_due

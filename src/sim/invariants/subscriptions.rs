@@ -89,7 +89,8 @@ impl Subscriptions {
 
     /// Follows the subscriptions of `bot` and the posts that it accepts, and checks each delivery.
     ///
-    /// `author` returns what the holder of a key has published, if it is honest.
+    /// `author` returns what the holder of a key has published, if it is honest. `uptime` is the
+    /// age of the current run on the bot's own clock.
     pub(super) fn observe<'a>(
         &mut self,
         bot: usize,
@@ -99,6 +100,7 @@ impl Subscriptions {
     ) -> Verdict {
         let run = &mut self.run;
         match seen {
+            // A subscription opens only with a successful response, and has the id of its request.
             SimObservation::Request(id, Request::Subscribe(request)) => {
                 run.requested.insert(*id, request.topic.clone());
             }
@@ -115,6 +117,7 @@ impl Subscriptions {
             SimObservation::Delivery(id, api::Event::Post(post)) => {
                 return self.on_post(bot, *id, author(&post.from.id), post);
             }
+            // Only an unreported gap is a violation. Reporting more than is owed is not checked.
             SimObservation::Delivery(id, api::Event::PostGap { from, count }) => {
                 if let Some(subscription) = run.open.get_mut(id)
                     && let Some(owed) = subscription.owed_gaps.get_mut(&from.id)
@@ -127,6 +130,7 @@ impl Subscriptions {
                     self.on_end(subscription);
                 }
             }
+            // The loss shows only in the next run, so `on_start` acts on it.
             SimObservation::StorageLost => run.has_lost_storage = true,
             _ => {}
         }
@@ -191,13 +195,16 @@ impl Subscriptions {
         subscription.owed.remove(&id);
 
         // Subscriptions that are open at the same time each get the post. One that opened after
-        // another had received the post and ended must not get it again.
+        // another had received the post and ended must not get it again. `consumer` is the position
+        // of that other one in the order of ending. It is below `predecessors` if it had ended when
+        // this one opened.
         let consumer = self.consumed.get(&id);
         let was_consumed = consumer.is_some_and(|consumer| *consumer < subscription.predecessors);
         if !subscription.received.insert(id) || was_consumed {
             return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
         }
 
+        // Nothing is promised about the order of the posts of a Byzantine author.
         match author {
             Some(author) => subscription.order.advance(bot, author, post),
             None => Ok(()),
