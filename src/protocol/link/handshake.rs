@@ -8,6 +8,12 @@
 //! The *verdict* is the server's last message: OK admits the client, and KO refuses it. The
 //! *channel binding* ties the handshake to the TLS session below it, if there is one (L-11). A
 //! *proof* is one side's id, parameters and signature, which are sent encrypted.
+//!
+//! The *prologue* is the start of the transcript, which both sides compute and neither sends.
+//! `head1` and `head2` are the cleartext fields of CONNECT and CONNECT+ACK, and `ee` is the X25519
+//! shared secret. `th2`, `th3` and `th4` hash the transcript up to `head2`, the server's proof and
+//! the client's proof. The keys `client` and `server` are named after the side that encrypts with
+//! them.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -173,6 +179,7 @@ impl WaitConnectAck {
         random.fill(&mut challenge);
         let suites: Vec<u8> = config.suites.iter().map(|s| s.to_wire()).collect();
         let head1 = ConnectHeader {
+            // The lowest and the highest version offered. This library implements only one.
             versions: (VERSION, VERSION),
             kind,
             suites,
@@ -181,7 +188,8 @@ impl WaitConnectAck {
         };
 
         // The tag proves that the client knows the community id. The server ignores a CONNECT
-        // without a valid one.
+        // without a valid one. The capacity of 96 bytes suffices for the longest header and its
+        // tag.
         let mut body1 = BytesMut::with_capacity(96);
         head1.encode(&mut body1);
         let tag = prologue.tag(&config.tag_key, &body1);
@@ -241,7 +249,8 @@ impl WaitConnectAck {
         let th3 = extend_transcript(&th2, &proof.id, params_bytes, &proof.signature);
 
         // Only now is it safe to reveal the client's identity, in ACK. Its signature covers the
-        // server's identity through `th3`.
+        // server's identity through `th3`. Unlike CONNECT+ACK, ACK has no cleartext fields, hence
+        // `&[]`.
         let payload = client_signature_payload(&th3, config.id.as_bytes(), &config.params_bytes);
         let signature = config.signer.sign(&payload);
         let th4 = extend_transcript(&th3, config.id.as_bytes(), &config.params_bytes, &signature);
@@ -503,6 +512,7 @@ impl WaitAck {
             // The challenge arrives in the next record.
             challenge: String::new(),
             reply: String::new(),
+            // `open_proof` has already checked the key (L-6).
             peer: BotId::from_bytes_unchecked(proof.id),
             side: Side::Server,
             kind: self.kind,

@@ -41,8 +41,9 @@ pub(super) struct Keepalive {
     /// The time after which an unanswered PING counts as missed.
     ping_timeout: Duration,
     last_received: Instant,
-    /// When this bot last sent anything on the link. A peer that only sends would otherwise hear
-    /// nothing and time out, so a long silence in this direction also causes a PING (L-42).
+    /// When this bot last sent anything on the link, or forgave a timeout because its timer fired
+    /// late (L-49.4). A peer that only sends would otherwise hear nothing and time out, so a long
+    /// silence in this direction also causes a PING (L-42).
     last_sent: Instant,
     /// When the latest keepalive PING was sent, or `None` if the peer has sent anything since.
     ping_sent_at: Option<Instant>,
@@ -175,11 +176,16 @@ impl Keepalive {
 
         // L-49.4: a timer that fires late suggests that this process was suspended, and the peer's
         // response may be waiting unread. Instead of blaming the peer, restart the timers once.
+        // That applies only if a deadline for the peer is running: the timeout of a PING, the idle
+        // timeout, or a probe. A PING that is merely due is sent however late it is.
         let is_late = now.since(due) > LATE_TIMER_THRESHOLD;
         let is_waiting_for_peer =
             self.ping_sent_at.is_some() || !self.sends_pings || self.probe_deadline.is_some();
         if is_late && is_waiting_for_peer && !self.late_timer_ignored {
             self.late_timer_ignored = true;
+            // Nothing is sent here. Unlike the end of a pause, this case also restarts the interval
+            // since the last send, so no PING is due at once when the response is read. It occurs
+            // only once until the peer is heard again.
             self.last_sent = now;
             self.restart_timers(now);
             return Ok(false);
@@ -197,7 +203,8 @@ impl Keepalive {
             (false, _) => Err(PeerError::IdleTimeout),
             // L-42: the link has been idle for one interval, so the first PING is due.
             (true, None) => Ok(true),
-            // L-42: the latest PING was missed. Send another, unless too many were missed in a row.
+            // L-42: the latest PING was not answered in time. One late response is no proof of a
+            // dead peer, so it is given `MAX_MISSED_PINGS` attempts in a row.
             (true, Some(_)) => {
                 self.missed += 1;
                 if self.missed >= MAX_MISSED_PINGS {
@@ -212,8 +219,8 @@ impl Keepalive {
     /// Restarts the keepalive timeouts at `now`, after a local delay for which the peer is not to
     /// blame.
     ///
-    /// `last_sent` is kept. The peer's idle timeout keeps running during a local delay, so repeated
-    /// pauses must not postpone the next PING (L-49.3).
+    /// This function does not change `last_sent`. The peer's idle timeout keeps running during a
+    /// pause, so repeated pauses must not postpone the next PING (L-49.3).
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
         self.ping_sent_at = self.ping_sent_at.map(|_| now);

@@ -6,6 +6,9 @@
 //! The open link carries AEAD records as in TLS 1.3 (RFC 8446), with keepalive, rekeying and close
 //! codes. The L rules of the [specification](crate::manual::protocol) define the protocol.
 //!
+//! The *verdict* is the last handshake message: OK admits the client, and KO refuses it. A server
+//! can also refuse before any keys exist, with a *cleartext KO* in place of CONNECT+ACK.
+//!
 //! The entry point is [`Link`], and the [manual](crate::manual::mechanisms) has examples. A node
 //! calls [`Link::step`] and [`Link::take_output`], which are below [`Link::handle`] and
 //! [`Link::poll`], because each message must take effect before the next is decrypted.
@@ -313,6 +316,9 @@ impl Link {
                 State::WaitConnect(binding) => {
                     match ConnectReceived::handle_connect(config, &binding, body)? {
                         Ok(connect) => {
+                            // The server's round trip is from CONNECT+ACK to ACK. It is measured
+                            // from here, so it includes any time that the caller takes to decide
+                            // whether to respond.
                             self.cold.flight_sent_at = now;
                             self.state = State::ConnectReceived(Box::new(connect));
                         }
@@ -738,6 +744,7 @@ impl OpenState {
                 self.keepalive.handle_sent(now);
             }
             Plaintext::Echo(nonce) => self.keepalive.handle_echo(nonce)?,
+            // The peer encrypts all further records with its next key, so derive that key too.
             Plaintext::Rekey => self.records.opener.ratchet(),
             Plaintext::Close(code, retry_after_secs) => {
                 return Err(CloseReason::Peer {

@@ -285,6 +285,7 @@ impl<'a> Plaintext<'a> {
                 out.put_slice(text.as_bytes());
             }
             Self::Ok(text) => {
+                // Padding follows the text, so the text needs an explicit length.
                 out.put_u8(record_type::OK);
                 out.put_u16(
                     u16::try_from(text.len()).expect("a challenge string has at most 256 bytes"),
