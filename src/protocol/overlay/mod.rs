@@ -8,10 +8,15 @@
 //! The entry point is [`Overlay`]. The N rules of the [specification](crate::manual::network)
 //! define its behaviour.
 //!
-//! The regular targets are drawn from *pools* of members: one for each URL scheme and, for a voter
-//! or candidate, one of the others that are (N-1). The *search* adds targets while the bot has no
-//! link at all (N-7). The *bridge* is one further target among the members that could not be
-//! reached (N-5).
+//! # Terms
+//!
+//! - A *pool* is a set of other members that this bot can dial. Four *regular* targets are drawn
+//!   from each pool (N-1). There is one pool per URL scheme, with the members that have an address
+//!   of that scheme. If this bot is a voter, or has been granted the vote, there is also a pool of
+//!   the other such members.
+//! - The *search* adds targets while the bot has no link at all (N-7).
+//! - The *bridge* is one further target among the members that could not be reached (N-5).
+//! - A member's *backoff* is the delay before it may be dialled again.
 
 mod backoff;
 mod bridge;
@@ -213,9 +218,11 @@ impl Overlay {
         self.bridge.retain(may_stay);
         self.search.retain(may_stay);
 
-        // N-7: a bot without any link searches among all other members. The search stops growing
-        // with the first link, and its targets are dropped once all regular ones are linked.
+        // N-7: the search is in one of three phases.
         if !peers.keys().any(is_linked) {
+            // The bot has no link, so it draws among the members that are not targets yet.
+            // `Pool::others` leaves out only that pool's own targets. The set merges the members
+            // that are in several pools, and the filter removes the targets of any other kind.
             let members: BTreeSet<_> = pools.values().flat_map(Pool::others).copied().collect();
             let others = members
                 .into_iter()
@@ -223,13 +230,18 @@ impl Overlay {
                 .collect();
             deadlines.extend(self.search.fill(now, others, ready_at, &mut self.random));
         } else if pools.values().flat_map(Pool::targets).all(is_linked) {
+            // All regular targets are linked, so those of the search are no longer needed.
             self.search = Search::default();
         } else {
+            // The bot has a link, but a regular target has none yet. The search draws no more, and
+            // lets its dials in progress continue. Of its targets for which `is_linked` holds, it
+            // keeps at most four (N-7.1).
             self.search.stop(is_linked);
         }
 
         // N-5: members whose latest dial has failed may be across a partition. The bridge keeps
-        // trying them, so that the two sides merge soon after it heals.
+        // trying them, so that the two sides merge soon after it heals. It considers only those
+        // that have no link or dial, are in a pool, and are not targets already.
         let unreachable = backoffs
             .iter()
             .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))
