@@ -93,7 +93,8 @@ impl HeadMessage {
         let number = r.uint()?;
 
         let message = match (number, items) {
-            // Each HEAD adds three items to the message number: its hop count, age and bytes.
+            // Each HEAD adds three items to the message number: its hop count, age and bytes. There
+            // must be at least one HEAD, hence the minimum of 4.
             (HEADS, 4..=MAX_HEADS_ITEMS) if items % 3 == 1 => Self::Heads(
                 (0..items / 3)
                     .map(|_| read_relayed_head(&mut r))
@@ -130,6 +131,8 @@ impl HeadMessage {
 
     /// Appends the encoded HEAD gossip message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
+        // A message is one array of its number and its fields. A HEAD takes three fields, and a
+        // list of ids or hashes is packed into one byte string.
         let mut w = CborWriter(out);
         match self {
             Self::Heads(relayed) => {

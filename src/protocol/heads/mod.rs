@@ -27,6 +27,9 @@
 //!   newer than its latest (H-8).
 //! - A *rollback* is a bot's stored state going back in time, such as to a backup (H-13).
 //! - Relays pass a HEAD on with a *hop count* and an *age* in seconds. Neither is signed.
+//!   The greatest hop count, `NO_ROUTE`, says that a relay has lost its link with the author
+//!   (H-14.3).
+//! - A *post* is a broadcast message. A HEAD has the sequence number of its author's latest (P-19).
 
 mod clock;
 mod events;
@@ -149,6 +152,7 @@ impl Heads {
     /// Handles a newly opened link to the member `peer`, and tells it of all stored HEADs (H-4.2).
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.advance_time(now);
+        // The loss of an earlier link with the peer no longer suggests that it is offline.
         self.set_link_lost(&peer, false);
 
         // Push this bot's own HEAD, and the peer's, which it needs to detect a rollback of its

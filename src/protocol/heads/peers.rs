@@ -112,7 +112,8 @@ impl HeadPeer {
         }
     }
 
-    /// Returns the next message for this peer: first HEADs, then control messages, then bot info.
+    /// Returns the next message for this peer. The queues are served in this order: HEADs, requests
+    /// for HEADs, announcements, other messages such as proofs, and bot info.
     pub(super) fn next_message(
         &mut self,
         now: Instant,

@@ -109,6 +109,7 @@ impl LocalHead {
             ..
         } = stored.unwrap_or_default();
 
+        // `publish` increments the sequence number before it signs, so the first HEAD has 1.
         let last_incarnation = previous.map_or(0, |previous| previous.incarnation);
         let incarnation = next_incarnation(now.wall, last_incarnation, random);
         let version = HeadVersion {
@@ -119,6 +120,8 @@ impl LocalHead {
         // H-13: according to its stored state, this bot has signed nothing between the stored
         // version and the new incarnation, so a HEAD in that range reveals a rollback. The version
         // directly after the stored one is exempt: it may have been sent before it was persisted.
+        // The range therefore starts at `seq + 2`. Without a stored version, it covers all earlier
+        // versions.
         let first_unknown = match previous {
             Some(previous) => HeadVersion {
                 seq: previous.seq.saturating_add(2),
@@ -127,6 +130,7 @@ impl LocalHead {
             None => HeadVersion::default(),
         };
         // At the limit, keep the oldest ranges, because a rollback precedes the restarts after it.
+        // The `- 1` leaves room for the new one.
         unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
         unknown_ranges.push(first_unknown..version);
 
@@ -221,7 +225,7 @@ impl Heads {
         self.local.version.seq = self.local.version.seq.saturating_add(1);
 
         // Schedule the next refresh after 90 % to 110 % of the interval, so that bots which started
-        // together drift apart.
+        // together drift apart. The random part spans 20 %, which is a fifth of the interval.
         let jitter_range = u64::try_from(REFRESH_INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
         self.local.publish_at =
             now + REFRESH_INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(jitter_range));

@@ -121,6 +121,8 @@ impl Heads {
             return Ok(());
         }
 
+        // Compare by version, and then by hop count. `compare_heads` allows for unknown hop counts,
+        // but both are known here.
         let stored = self
             .table
             .get(index)
@@ -256,6 +258,8 @@ impl Heads {
             Some(_) => relayed.hops.min(RelayedHead::NO_ROUTE - 1),
             None => relayed.hops,
         };
+        // `via` is the neighbour that has delivered the HEAD. `handle_message` has checked that its
+        // link exists, so the default is not used.
         let via = self.peers.get(&from).map_or(member, |peer| peer.id);
         self.table.set(
             index,
@@ -270,7 +274,9 @@ impl Heads {
 
         // A newer HEAD with this bot's own key means that its state was lost, or that another
         // process uses the key (H-8). Another member's HEAD is a sample for the check of the local
-        // clock, and may show that its author has restarted with too small an incarnation.
+        // clock, and may show that its author has restarted with too small an incarnation. This bot
+        // therefore remembers the author's greatest incarnation, and sends a HEAD of it back if the
+        // new one is below.
         if member == self.local_id {
             self.handle_newer_own_head(head, relayed.age);
         } else {
@@ -319,6 +325,7 @@ impl Heads {
 
         // If the member refers to other bot info than before, the previous one may now be unused.
         // The new one is reported here if it is already cached, and otherwise when it arrives.
+        // `NONE` is the hash of a member that publishes no bot info, which leaves nothing to evict.
         if old.is_none_or(|old| old.info_hash != state.info_hash) {
             if old.is_some_and(|old| old.info_hash != BotInfoHash::NONE) {
                 self.evict_unreferenced_info();
@@ -398,7 +405,8 @@ impl Heads {
         // minute, which it cannot evade by starting a new incarnation.
         self.proofs.insert(member, ([one, other], now));
         if let Some(entry) = self.table.get_mut(index) {
-            // A proof also counts against all earlier incarnations.
+            // Mark the stored HEAD, so that it is no longer announced (H-10.1). A proof also counts
+            // against all earlier incarnations, so one per author suffices.
             entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
             entry.suspended_until = now + EQUIVOCATION_PENALTY;
         }
