@@ -114,6 +114,9 @@ impl SignedJoinRequest {
     }
 
     /// Checks a request that a peer has relayed (M-53).
+    ///
+    /// The expiry is not checked here. An error closes the link, so it must depend only on the
+    /// ledger's state, and not on a clock (M-38).
     pub(super) fn verify(
         &self,
         state: &MembershipState,
@@ -144,6 +147,7 @@ impl SignedJoinRequest {
             return Err(MembershipViolation::InvalidSignature);
         }
 
+        // M-2: the applicant's key must be one that a proposal could admit.
         if !is_valid_key(applicant) {
             return Err(InvalidTransaction::InvalidKey.into());
         }

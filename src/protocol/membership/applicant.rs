@@ -186,7 +186,8 @@ impl Applicant {
         }
 
         // The first arm that matches wins: what ends or blocks the application comes before its
-        // ordinary progress.
+        // ordinary progress. `progress` is what this bot's own ledger shows, and `self.status` is
+        // the inviter's latest report, or `None` before the first.
         let state = match (progress, self.status) {
             (LedgerProgress::Staged, _) => JoinState::ConfirmationRequired,
             // A stale ledger may still list a bot that has been removed since, so a peer has to
@@ -201,7 +202,8 @@ impl Applicant {
             (_, Some(JoinStatus::Voting(number))) => JoinState::Voting { number },
             (LedgerProgress::Missing, Some(_)) => JoinState::Downloading,
             (_, Some(JoinStatus::Pending)) => JoinState::Pending,
-            // The block that admits this bot is on its way.
+            // The inviter reports the admission, but the block with it has yet to arrive. The state
+            // remains as it is until then, except that this bot is evidently no longer connecting.
             (_, Some(JoinStatus::Member)) if self.state() == JoinState::Connecting => {
                 JoinState::Downloading
             }

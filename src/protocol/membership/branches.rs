@@ -121,7 +121,7 @@ fn compare(
     let is_behind = ledger.contains(start);
     let (signer, shared_height) = match recovery {
         // This ledger was on the branch until its next recovery, so the branch has the blocks
-        // before that.
+        // before that. A recovery block removes nobody, so its own height serves as the bound.
         _ if is_behind => {
             let next = ledger
                 .recoveries()
@@ -129,6 +129,7 @@ fn compare(
             let shared_height = next.map_or(start.height, |(height, _)| height);
             (ledger.recovery_signer(start.height), shared_height)
         }
+        // The branch's recovery block follows a block of this ledger, which is the last shared one.
         Some((parent, signer)) if ledger.contains(parent) => (Some(signer), parent.height),
         // The branch has left this ledger at an unknown height, perhaps by an earlier recovery.
         // Only the genesis is certain to be shared.

@@ -227,6 +227,7 @@ impl Engine {
                 abandoned_tip = Some(local.tip);
             }
             engine.observer = Observer::restore(local.timers);
+            // These submissions were read from storage, so all are durable and may be signed.
             engine.durable_submission = local.submissions.last_id();
             engine.submissions = local.submissions;
             engine.invitations = local.invitations;
@@ -347,6 +348,8 @@ impl Engine {
         }
 
         self.forget_branch(out);
+        // M-33: the owner has vouched for this ledger, so the bot no longer counts as restored. It
+        // still repeats the ordinary startup.
         self.clear_restored(out);
         self.begin_height(now, out);
     }
@@ -406,6 +409,8 @@ impl Engine {
         };
         let state = self.ledger.state();
 
+        // End the submissions that the block has committed or made invalid. Their `results` are
+        // reported after the block's own events.
         let results = self.submissions.handle_block(
             &entry.committed.block,
             &events,
@@ -416,7 +421,8 @@ impl Engine {
         for event in &events {
             self.observer.handle_event(event);
             match event {
-                // A bot that has become a member no longer needs its invitation.
+                // A key that has a status is a member, so an invitation that it has redeemed is no
+                // longer needed.
                 MembershipEvent::MemberChanged {
                     member,
                     status: Some(_),
@@ -425,7 +431,8 @@ impl Engine {
                     self.invitations.remove_holder(*member);
                 }
                 // M-53: a learner cannot propose, so it forwards its applicants' requests. It stops
-                // once a voter has proposed the admission.
+                // once a voter has proposed the admission. On a voter, `sponsor_applicants` marks
+                // the request when it submits its own proposal.
                 MembershipEvent::Proposed(proposal) if !state.is_voter(&self.key.id) => {
                     if let Change::SetRole { key, .. } = proposal.change {
                         self.invitations.set_proposed(key);
@@ -650,11 +657,14 @@ impl Engine {
         }
 
         let state = self.ledger.state();
+        // M-33.2: a voter counts towards the quorum if it is reachable, or if a recent vote of it
+        // has arrived, which other members may have relayed.
         let is_heard =
             |key: &&BotId| self.reachable.contains(key) || self.driver.has_recent_vote(key);
         let has_quorum =
             state.voters().iter().filter(is_heard).count() >= state.thresholds().quorum;
-        // A sole voter is a quorum by itself, and does not wait for another member's messages.
+        // At least one member must have supplied all that it holds. A sole voter is a quorum by
+        // itself, and does not wait for that.
         let has_source = reconciliation != Reconciliation::None || state.voters() == [self.key.id];
 
         self.startup = match self.startup {
@@ -710,6 +720,9 @@ impl Engine {
             } else if state.status(&local) == Some(MemberStatus::Learner)
                 && self.forwarded.has_room_for(now, state, &request)
             {
+                // A reader may not sponsor (M-53), and a candidate proposes once it has activated.
+                // The request remains waiting after it was forwarded, but `has_room_for` refuses to
+                // repeat it, and limits the requests per voting period.
                 let signed = SignedJoinRequest::sign(state.branch(), request, &*self.key.signer);
                 self.forwarded.insert(now, state, &signed);
                 self.inventory.insert(&GossipItem::JoinRequest(signed));

@@ -56,6 +56,7 @@ impl Evidence {
         let Some(entry) = ledger.entry(other.block.height()) else {
             return Vec::new();
         };
+        // A recovery block has no certificate, and thus no precommits to compare.
         let (Some(ours), Some(theirs)) = (&entry.committed.certificate, &other.certificate) else {
             return Vec::new();
         };
@@ -70,6 +71,8 @@ impl Evidence {
             return Vec::new();
         }
 
+        // A certificate maps voter indices to precommit signatures. Both blocks have the same
+        // parent, so an index means the same voter in both. By M-45, the rounds need not be equal.
         let mut evidence = Vec::new();
         for (index, our_signature) in &ours.signatures.0 {
             if let Some(voter) = entry.voters.get(usize::from(*index))

@@ -103,7 +103,7 @@ pub(super) struct GossipLink {
     outbound: [OutboundLane; GossipLane::ALL.len()],
     /// The ids that were offered in either direction, which need not be offered again.
     known: BTreeSet<ItemId>,
-    /// `true` once a complete offer was sent, since the peer last forgot the offers.
+    /// `true` if the latest offer was marked complete, and the peer has not forgotten it since.
     has_sent_offer: bool,
     /// `true` if an offer may be sent now. Offers are paced, so that they cover several items.
     is_offer_due: bool,
@@ -299,6 +299,9 @@ impl GossipLink {
 
     /// Returns an offer from the first lane that has both new items and credit, or an empty offer
     /// if the peer has yet to learn that nothing remains (M-36).
+    ///
+    /// An offer is *complete* if nothing remains to be offered after it. Consensus messages above
+    /// `max_round` are left out, because the peer would drop them (M-27).
     fn next_offer(&mut self, inventory: &Inventory, max_round: u32) -> Option<MembershipMessage> {
         // A HAVE has the ids of only one lane. The later lanes are still scanned, with a limit of
         // 0, so that their cursors skip what the peer does not need and `is_complete` is accurate.
@@ -316,8 +319,9 @@ impl GossipLink {
             }
         }
 
-        // The first complete offer is sent even if it is empty, because a starting peer waits for
-        // it before it signs (M-33).
+        // A starting peer waits for a complete offer before it signs (M-33). Unless the latest
+        // offer was complete, one is therefore sent even if it is empty. Its lane is then
+        // arbitrary.
         let is_complete = self.unscanned_lanes(inventory).next().is_none();
         let (lane, ids) = match offer {
             Some(offer) => offer,
@@ -373,6 +377,7 @@ pub(super) fn schedule_requests<'a>(
     inventory: &Inventory,
 ) -> Option<Instant> {
     let mut links: Vec<&mut GossipLink> = links.collect();
+    // Skip the work below unless some link has queued offers and no request in flight.
     let can_request = links
         .iter()
         .any(|link| link.want.is_none() && link.queued().next().is_some());
@@ -417,6 +422,7 @@ pub(super) fn schedule_requests<'a>(
                 }
             }
 
+            // The request is full, so the offer waits for the next one.
             if offers.len() >= MAX_IDS_PER_MESSAGE {
                 return true;
             }

@@ -255,6 +255,8 @@ impl MembershipState {
                 proposal, revision, ..
             } => {
                 require(member.status.is_voter(), InvalidTransaction::NotAVoter)?;
+                // A voter numbers its votes on a proposal from 1, and 0 stands for no vote yet. The
+                // revision must grow, so that an earlier vote cannot be replayed.
                 let recorded = self.open_proposal(proposal)?.votes.get(author);
                 let is_newer = *revision > recorded.map_or(0, |vote| vote.revision);
                 require(is_newer, InvalidTransaction::VoteReplaced)?;
@@ -268,7 +270,8 @@ impl MembershipState {
                 let is_author = self.open_proposal(proposal)?.author == *author;
                 require(is_author, InvalidTransaction::NotTheAuthor)
             }
-            // M-13: a member leaves or steps down without a vote.
+            // M-13: a member leaves or steps down, which needs no proposal. To resign is to give up
+            // the vote, which a learner or reader does not have.
             Operation::Leave { stamp, departure } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let is_noop =
@@ -497,7 +500,8 @@ impl Execution {
         };
 
         // M-20.1: the decision may change the rules and the voters, so those that failed to vote
-        // are determined first. A voter that is newer than the proposal is excused.
+        // are determined first. A voter that is newer than the proposal is excused. `voter_since`
+        // is the number of the first proposal that could be opened after the member became a voter.
         let mut non_voters = Vec::new();
         if self.state.rules.remove_non_voters {
             for (key, member) in self.state.members() {
@@ -509,7 +513,8 @@ impl Execution {
         }
 
         // M-18.2: at the deadline, a majority of the votes cast suffices if there are enough in
-        // favour.
+        // favour. The early threshold, a percentage of all voters, is checked again too, because
+        // the voters may have changed since the last vote.
         let tally = self.state.tally(&proposal);
         let has_majority = tally.yes > tally.no && tally.yes >= tally.thresholds.min_yes;
         if passes_early(&tally) || has_majority {
@@ -519,7 +524,8 @@ impl Execution {
         }
 
         // M-20.3: remove the non-voters that the decision has not removed already. If no voter
-        // would remain, none of them is removed.
+        // would remain, none of them is removed. Each removal is a sanction (M-61), but leaves the
+        // member's data entries as they are.
         non_voters.retain(|key| self.state.members.contains_key(key));
         if self.state.is_viable_without(&non_voters) {
             for key in non_voters {
@@ -532,6 +538,8 @@ impl Execution {
 
     /// Applies the change of a proposal that has passed and has been deleted from the state (M-19).
     fn enact(&mut self, proposal: &ProposalRecord) {
+        // A change has no effect if it would leave no voter, or exceed the limit of members or
+        // seats (M-7). Even then, it is reported and voids its competitors.
         let is_applicable = self.state.is_applicable(&proposal.change);
         let outcome = if is_applicable {
             ProposalOutcome::Passed
@@ -574,6 +582,8 @@ impl Execution {
             }
             Change::SetRole { key, role, name } => {
                 match role {
+                    // The member has this role already. Setting its status again would, for
+                    // example, turn a voter back into a candidate.
                     _ if is_rename => {}
                     MemberRole::Reader => {
                         // M-19.3: a former member keeps its cutoff. Any other key gets the cutoff

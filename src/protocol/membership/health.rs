@@ -99,6 +99,7 @@ impl Health {
             )?,
             NextStep::StartMembers => f.write_str(" Decisions are paused after a restore.")?,
             NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
+            // `Rejoin` and `Upgrade` have returned above.
             NextStep::None | NextStep::Rejoin | NextStep::Upgrade => {
                 f.write_str(" Decisions are possible.")?
             }

@@ -199,7 +199,9 @@ impl Mempool {
         }
 
         for (&proposal, signers) in &self.attestations {
-            // M-15: an earlier transaction may have changed the voters and the quorum.
+            // M-15: a period ends with the attestations of exactly a quorum. An earlier transaction
+            // in this block may have changed the voters and the quorum, so the signers are looked
+            // up in the state that it has left.
             let state = &builder.execution.state;
             let signatures = signers
                 .iter()

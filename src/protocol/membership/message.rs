@@ -208,7 +208,8 @@ impl MembershipMessage {
         let mut reader = CborReader::new(bytes);
         let r = &mut reader;
 
-        // A message is an array of its number and its fields, so each has a fixed length.
+        // A message is an array of its number and its fields, so each has a fixed length. A
+        // checkpoint takes two fields: its height and its id.
         let len = r.array()?;
         let number = r.uint()?;
         let message = match (number, len) {
@@ -236,6 +237,8 @@ impl MembershipMessage {
             (ITEMS, 3) => {
                 let answered = read_count(r, MAX_IDS_PER_MESSAGE)?;
                 let items = read_payload(r, bytes)?;
+                // M-37.2: the response covers the first `answered` ids of the request. It has one
+                // item for each at most, and omits those that the sender no longer holds.
                 if items.len() > answered {
                     return Err(CborError::OutOfRange);
                 }
@@ -311,6 +314,8 @@ impl MembershipMessage {
                 w.bytes(token.as_bytes());
             }
             Self::JoinStatus(status) => {
+                // M-52 assigns the codes. `number` is that of the proposal being voted on, and 0 if
+                // there is none.
                 let (code, number) = match *status {
                     JoinStatus::InvalidInvitation => (0, 0),
                     JoinStatus::Pending => (1, 0),

@@ -23,6 +23,11 @@
 //! - A member is a *voter*, which votes and takes part in consensus, a *candidate*, which was
 //!   granted the vote and has yet to take it up with an Activate, a *learner*, which has no vote,
 //!   or a *reader*, which may not write shared data either.
+//! - A member's *role* is its status, except that a candidate has the role of a voter. Voters and
+//!   candidates each occupy one of a limited number of *seats* (M-7).
+//! - A proposal asks for a *change*: SetRole admits a key or sets its role and name, Remove ends a
+//!   membership, Restrict makes a member a reader, and Amend replaces the rules. The key that a
+//!   change is about is its *subject*.
 //! - A bot's *owner* is the person who runs it. Owners make proposals and vote on them. A
 //!   *submission* is such a command until it is committed (M-49).
 //! - A *void* proposal can no longer pass. It occupies one of its author's *slots* until its voting
@@ -46,6 +51,12 @@
 //! - A bot is *outdated* if its ledger has reached a protocol version that it does not implement
 //!   (M-68). It is *restored* if its state comes from a backup, or if it has fetched a ledger that
 //!   lists it after losing its own (M-33).
+//! - A bot is *starting* until it has fetched what it may have signed before its last start. Until
+//!   then it signs no consensus message, attestation or Activate (M-33).
+//! - A *HEAD* is a member's signed status report, which a separate protocol gossips. A member is
+//!   *reachable* if it has a member link with this bot, or a recent HEAD that refers to this bot's
+//!   ledger, unless it is known to be on another ledger (M-39).
+//! - A *STATUS* message tells a peer this bot's tip and consensus round (M-35).
 
 mod admission;
 mod applicant;
@@ -300,6 +311,8 @@ impl Membership {
                 name,
                 reason,
             } => {
+                // The host may pass the same invitation at every start. Its stored application is
+                // then kept, with the record of whether it has completed.
                 let is_known = application
                     .as_ref()
                     .is_some_and(|known| known.invitation == *invitation);
@@ -381,6 +394,8 @@ impl Membership {
                         token: invitation.token().clone(),
                     });
                 }
+                // The application has failed, or the link that this bot keeps is with the owner's
+                // source of a checkpoint instead; see `update_target`.
                 LinkAccess::Restricted => {}
             }
         }
@@ -485,6 +500,10 @@ impl Membership {
         match message {
             MembershipMessage::Status { tip, round, resend } => {
                 let previous = peer.status.replace(PeerStatus { tip, round });
+                // Block sync may have concluded that the peer is on a fork, or lacks a checkpoint
+                // that this bot is fetching. With a new tip, the peer may have changed its ledger
+                // or obtained that checkpoint. `reconsider` forgets both conclusions, which can
+                // also make the peer reachable again.
                 let is_new_tip = previous.is_none_or(|previous| previous.tip != tip);
                 if is_new_tip {
                     self.is_reachable_stale = true;
@@ -582,6 +601,9 @@ impl Membership {
             MembershipMessage::Credit { lane, count } => gossip.handle_credit(lane, count)?,
             MembershipMessage::Want(ids) => gossip.handle_want(ids)?,
             MembershipMessage::Items { answered, items } => {
+                // The response ends the request in any case, but items for another tip are ignored
+                // (M-35). Each item must be one that was requested (M-38). Another link may have
+                // supplied it in the meantime.
                 let ids = gossip.handle_response(now.instant, answered)?;
                 if has_same_tip {
                     for bytes in &items {
@@ -1059,6 +1081,8 @@ impl Membership {
     /// one is needed. The source is the bot from which the owner wants a checkpoint to be
     /// downloaded.
     fn update_target(&mut self) {
+        // The source is needed until its ledger is neither being downloaded nor waiting for the
+        // owner's confirmation.
         if self.fetch.is_none() && self.staged.is_none() {
             self.source = None;
         }
@@ -1142,13 +1166,18 @@ fn visible_status(engine: &Engine, peer: &Peer) -> Option<PeerStatus> {
     Some(PeerStatus { tip, round })
 }
 
-/// Returns the next message for `peer`. STATUS precedes everything that refers to the tip (M-35).
+/// Returns the next message for `peer`. STATUS precedes the blocks and the gossip, which depend on
+/// the tip that it announces (M-35).
 fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<MembershipMessage> {
-    // JOIN goes first, because it determines what the inviter does with the link.
+    // `requests` holds this bot's JOIN and its GET_BLOCKS. They may overtake STATUS, because
+    // neither depends on the announced tip: a block request names the block that it refers to.
+    // JOIN must go first. If the inviter has not seen a JOIN, it closes a restricted link as soon
+    // as a STATUS shows that the tips are equal.
     if let Some(request) = peer.requests.pop_front() {
         return Some(request);
     }
 
+    // JOIN_STATUS does not refer to the tip either. It is sent once after each change (M-52).
     if let Some((status, is_unsent @ true)) = &mut peer.join_status {
         *is_unsent = false;
         return Some(MembershipMessage::JoinStatus(*status));

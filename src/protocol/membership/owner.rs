@@ -222,8 +222,9 @@ impl Membership {
             return Ok(invitation);
         };
 
-        // Refuse an invitation that could not lead to an admission at present.
-        // A newcomer has to dial its inviter, which therefore needs an address.
+        // Refuse an invitation that could not lead to an admission at present. A newcomer has to
+        // dial its inviter, which therefore needs an address. The community needs room for it, and
+        // a quorum that can commit the vote.
         if addresses.is_empty() {
             return Err(InviteError::ClientOnly);
         }
@@ -492,7 +493,8 @@ impl Membership {
         let state = engine.state();
 
         // A voter can be linked and still take no part in consensus. Once a height has been open
-        // for too long, only the voters that have recently voted count as reachable.
+        // for too long, only the voters that have recently voted count as reachable. The limit is
+        // stretched like the timeouts of consensus. This bot itself always counts.
         let is_stalled = engine.driver.started_at().is_some_and(|at| {
             now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.voters().len())
         });
@@ -509,6 +511,8 @@ impl Membership {
             _ if engine.is_outdated() => NextStep::Upgrade,
             _ if !engine.is_member() => NextStep::Rejoin,
             _ if engine.awaits_all_members() => NextStep::StartMembers,
+            // The startup delays only consensus messages and the like, so it holds up decisions
+            // only if this bot is a voter.
             0 if engine.is_starting() && state.voter_index(&self.key.id).is_some() => {
                 NextStep::WaitForStartup
             }

@@ -77,7 +77,7 @@ impl Peer {
             .map(|status| status.round)
     }
 
-    /// Returns `true` if a STATUS message must be sent before any other.
+    /// Returns `true` if a STATUS message must be sent before any further blocks or gossip.
     pub(super) fn is_status_due(&self) -> bool {
         self.visible_status.is_some()
             && (self.visible_status != self.sent_status || self.needs_resend)

@@ -95,6 +95,8 @@ impl Proof {
         // below the trusted checkpoint (M-23).
         let mut ledger = Ledger::new(genesis);
         for height in 1..=block_count {
+            // M-68.5: once an Amend has raised the version, the next block may have an encoding
+            // that this bot does not know.
             if ledger.version() > version {
                 return Err(InvalidProof::UnsupportedVersion(ledger.version()));
             }

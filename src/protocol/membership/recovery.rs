@@ -73,6 +73,7 @@ impl CheckpointPreview {
                 .collect(),
             dropped_blocks: current.tip().height - common_height,
             added_blocks: candidate.tip().height - common_height,
+            // The role includes the candidates, which can take up their vote at any time (M-55.2).
             voters: new
                 .members()
                 .filter(|(_, member)| member.status.role() == MemberRole::Voter)

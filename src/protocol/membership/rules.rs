@@ -160,6 +160,7 @@ impl Rules {
     ///
     /// Returns an error that names the first field that is not.
     pub fn validate(&self) -> Result<(), InvalidRules> {
+        // Versions are numbered from 1.
         if self.protocol_version == 0 {
             return Err(InvalidRules::ZeroProtocolVersion);
         }
@@ -170,6 +171,8 @@ impl Rules {
             return Err(InvalidRules::VotingPeriodOutOfRange);
         }
 
+        // A proposal that passes early must have a majority of all voters, so that the votes still
+        // outstanding could not outnumber its yes votes.
         if self
             .early_threshold
             .is_some_and(|percent| !(51..=100).contains(&percent))

@@ -146,6 +146,7 @@ impl StoredMembership {
                 stored.blocks.insert(committed.block.id(), committed);
             } else if key.starts_with(LOG_PREFIX.as_bytes()) {
                 let record = item.optional(&mut stored.corrupted_keys)?;
+                // A corrupted entry is kept as `None`, so that the engine deletes its key.
                 stored.log.insert(key, record);
             }
         }

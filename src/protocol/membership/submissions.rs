@@ -379,6 +379,8 @@ impl Submissions {
                 Operation::Leave { .. } | Operation::Activate { .. } => None,
             };
 
+            // An own operation need not be a pending submission. An Activate never is one, and a
+            // submission may have been given up after it was signed (M-49.2).
             let Some(index) = self
                 .pending
                 .iter()

@@ -269,7 +269,8 @@ impl Membership {
             }
 
             // M-45: a tip that is neither above this ledger nor part of it reveals a fork. A binary
-            // search then locates the first block that differs.
+            // search then locates the first block that differs. It starts from height 0, because
+            // the genesis is always shared.
             let conflicts = peer_tip.height <= tip.height && !ledger.contains(peer_tip);
             if conflicts && peer.sync.ancestry == Ancestry::Compatible {
                 peer.sync.ancestry = Ancestry::Searching {
@@ -328,6 +329,7 @@ impl Membership {
         link: LinkId,
         blocks: &[Bytes],
     ) -> Result<(), MembershipViolation> {
+        // A simulated bot of a later version has its own block encoding, which is translated here.
         #[cfg(feature = "sim")]
         let blocks = &super::next_version::decode(self.key.version, blocks);
         let peer = self
@@ -367,7 +369,8 @@ impl Membership {
                 let result = self.download(now, peer, checkpoint, from, blocks);
 
                 // A peer that cannot supply the checkpoint is not asked again for now. Its link is
-                // closed only if the response was invalid.
+                // closed only if the response was invalid. A later version is remembered, so that
+                // the owner can be told to upgrade (M-68.5).
                 match result {
                     Ok(Download::Accepted) => {}
                     Ok(Download::Missing) | Err(_) => {
@@ -403,6 +406,7 @@ impl Membership {
 
         // The peer has claimed a higher tip, so an empty response means that the anchor is not in
         // the part of its ledger that this bot may read. Search for the first difference (M-45).
+        // Only the genesis, at height 0, is known to be shared.
         if blocks.is_empty() {
             peer.sync.ancestry = Ancestry::Searching {
                 common: 0,
@@ -429,13 +433,15 @@ impl Membership {
             };
 
             if engine.ledger.contains(parent) {
-                // Consensus or another peer was faster.
+                // `parent` is now this very block. Consensus or another peer has supplied it since
+                // the request.
                 continue;
             }
 
             // Only the owner can make this bot follow a recovery (M-23), and a conflicting block
             // never changes the ledger (M-45). In both cases the peer is on another ledger, and the
-            // search collects any evidence.
+            // search collects any evidence. The preceding block is in both ledgers, so only this
+            // height remains to be searched.
             if committed.block.is_recovery() || committed.block.parent != engine.ledger.tip() {
                 debug!(peer = %peer.id, height = parent.height, "peer follows a different ledger");
                 peer.sync.ancestry = Ancestry::Searching {
@@ -462,6 +468,8 @@ impl Membership {
         let (Some(engine), Some(peer)) = (&mut self.engine, self.peers.get_mut(&link)) else {
             return Ok(());
         };
+        // A new tip of the peer or a new local ledger may have cancelled the search since the
+        // request.
         let Ancestry::Searching { common, differs } = peer.sync.ancestry else {
             return Ok(());
         };
@@ -470,6 +478,8 @@ impl Membership {
         peer.sync.ancestry = Ancestry::Diverged;
         self.is_reachable_stale = true;
 
+        // Only the block at `height` matters. The response is empty if the peer has no such block
+        // that this bot may read, or has replaced its ledger.
         let Some(bytes) = blocks.first() else {
             return Ok(());
         };
@@ -550,6 +560,7 @@ impl Membership {
             if ledger.tip().height >= checkpoint.height {
                 break;
             }
+            // M-68.5: the next block is of a version that this bot cannot decode.
             if ledger.version() > self.key.version {
                 return Ok(Download::Unsupported(ledger.version()));
             }
@@ -596,7 +607,9 @@ impl Membership {
             };
         };
 
-        // The same holds for an applicant that already has a ledger, in which it is not a member.
+        // The same holds for an applicant that already has a ledger, in which it is not a member:
+        // it follows its invitation without confirmation, unless the new ledger lists it and is on
+        // another branch.
         let has_invitation = self
             .applicant
             .as_ref()
@@ -614,7 +627,8 @@ impl Membership {
                 .blocks_after(height)
                 .any(|committed| committed.block.is_recovery());
         if is_plain_extension || engine.ledger.contains(ledger.tip()) {
-            // Block sync would append these blocks anyway.
+            // Block sync would append these blocks anyway. There are none if the local ledger
+            // already contains the checkpoint.
             for committed in ledger.blocks_after(height) {
                 let result = engine.append(now, committed.clone(), &mut self.out);
                 invariant!(

@@ -242,6 +242,8 @@ impl Driver {
             }
             ConsensusMessage::Proposal(proposal) => self.verify_proposal(proposal, crypto)?,
             ConsensusMessage::Polka(Polka { proposal, prevotes }) => {
+                // M-26: all prevotes of a polka sign the same statement, for the proposal's block
+                // and round. `None` would be a vote for nil.
                 let block = Some(proposal.block.id());
                 let signed = Statement::vote(VoteKind::Prevote, proposal.round, block)
                     .signed_bytes(self.parent());
@@ -512,6 +514,8 @@ impl Driver {
             (RoundStep::Precommit, Some(block)) => Some((round, block)),
             _ => None,
         });
+        // Continue at the round and step of the last own message, so as not to sign for them again.
+        // A key that has signed nothing starts at round 0.
         let input = match self.signed.last_key_value() {
             Some((&(round, step), _)) => ConsensusInput::Resume {
                 round,
@@ -556,8 +560,9 @@ impl Driver {
                         now + timeout(round, step, self.params.voters),
                     );
                 }
-                // `lead` may know a later polka than the core, so it chooses the block in both
-                // cases.
+                // This bot leads the round. The core either asks for a new block, or repeats its
+                // `validValue`. `lead` may know a later polka than the core, so it chooses the
+                // block in both cases.
                 ConsensusOutput::GetValue { round } => self.lead(round, None),
                 ConsensusOutput::Propose {
                     round,

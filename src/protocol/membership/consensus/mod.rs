@@ -7,6 +7,11 @@
 //!
 //! A *polka* is a block proposal together with the prevotes of a quorum for its block in its round.
 //! A vote for *nil* is one for no block. The *core* is the driver's instance of `Tendermint`.
+//!
+//! The *leader* of a round is the voter that proposes its block. A leader that repeats a block
+//! names the round of its polka as the *valid round*. A voter that precommits a block is *locked*
+//! on it, and prevotes another only after a later polka. The *log* is the write-ahead log of the
+//! current height.
 
 mod driver;
 mod message;

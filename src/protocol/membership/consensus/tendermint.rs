@@ -244,6 +244,8 @@ impl<V: Copy + Ord> Tendermint<V> {
                 self.round = round;
                 self.step = Some(step);
                 self.locked = locked;
+                // M-32.2: line 36 sets the valid value whenever it locks, so the lock is the latest
+                // valid value that is known from before the restart.
                 self.valid = locked;
 
                 // The timers of the other steps are set by the `upon` rules below.
@@ -251,7 +253,8 @@ impl<V: Copy + Ord> Tendermint<V> {
                     out.push(ConsensusOutput::ScheduleTimeout { round, step });
                 }
             }
-            // Lines 18 and 19
+            // Lines 18 and 19. The caller supplies the value later than it was asked for, so the
+            // step may be over by now.
             ConsensusInput::Value { round, value } => {
                 if self.is_at(round, RoundStep::Propose) {
                     out.push(ConsensusOutput::Propose {
@@ -286,7 +289,8 @@ impl<V: Copy + Ord> Tendermint<V> {
             ConsensusInput::Timeout { round, step } => self.on_timeout(round, step, &mut out),
         }
 
-        // One rule can enable another, so they are applied until none is enabled.
+        // One rule can enable another, so they are applied until none is enabled. Before the start
+        // there is no step, and messages are only stored.
         while self.step.is_some() && self.decision.is_none() && self.apply_next_rule(&mut out) {}
         out
     }
