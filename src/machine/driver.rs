@@ -98,6 +98,7 @@ impl<M: Standalone> Driver<M> {
     /// even the time.
     pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
         match &input {
+            // A bot that has shut down ignores these without an error.
             GossipInput::Message(..) | GossipInput::Timeout | GossipInput::ShutDown
                 if self.has_stopped =>
             {
@@ -116,6 +117,7 @@ impl<M: Standalone> Driver<M> {
                     .push_back(GossipAction::CloseLink { link, reason });
                 Ok(())
             }
+            // Writes are numbered in ascending order, so this one was never requested.
             GossipInput::Persisted(id) if id.0 > self.last_write => {
                 Err(UsageError::InvalidArgument("no write has this id"))
             }
