@@ -164,7 +164,8 @@ fn decode(
     let text = text.trim();
 
     // The prefix and the length are checked before the checksum, so that the error can tell another
-    // kind of key, or a truncated one, from a typing error.
+    // kind of key, or a truncated one, from a typing error. In Bech32m, a `1` separates the prefix
+    // from the data.
     let has_prefix = text.get(..shown.len() + 1).is_some_and(|head| {
         head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown)
     });
