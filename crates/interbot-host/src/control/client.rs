@@ -256,6 +256,7 @@ impl Receivers {
                 }
             }
             Ok(Notification::Stopped { error }) => self.close(error.unwrap_or_else(Error::stopped)),
+            // `Started` is the bot's greeting, for which no request waits.
             Ok(Notification::Started { .. }) | Err(_) => {}
         }
     }

@@ -126,7 +126,8 @@ impl Connection {
 
         // A client that has closed its input may still read the responses to its open requests, so
         // only its subscriptions, which would never end, are cancelled. If the output has failed,
-        // no response can be delivered at all.
+        // no response can be delivered at all. If the bot has stopped, its requests end by
+        // themselves.
         tokio::select! {
             () = self.read_requests(input) => self.session.requests.cancel_subscriptions(),
             () = output.0.closed() => self.session.requests.cancel_all(),
@@ -146,7 +147,8 @@ impl Connection {
             () = deadline => self.tasks.shutdown().await,
         }
 
-        // If the bot has stopped, or stops with this connection, the last line gives the outcome.
+        // If the bot has stopped, or stops with this connection, the last line gives the outcome. A
+        // bot that keeps running has none, so `now_or_never` does not wait for it.
         let outcome = match on_close {
             OnClose::StopBot => Some(bot.stop().await),
             OnClose::KeepBot => bot.stopped().now_or_never(),
@@ -220,7 +222,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Starts one request. The error is its response, which is `None` for a notification.
+    /// Starts one request, which counts as `size` bytes against [`MAX_OPEN_BYTES`] while it is
+    /// open. The error is its response, which is `None` for a notification: a request without an
+    /// id.
     fn start(&self, message: &RawValue, size: usize) -> Result<StartedRequest, Option<Response>> {
         let Request { id, method, params } = Request::parse(message).map_err(Some)?;
         let fail = |error: ErrorObject| id.as_ref().map(|id| response(id, Err(error)));
@@ -231,6 +235,7 @@ impl Connection {
             // Events refer to their subscription by the id of its request, so a subscription
             // without an id is useless. As a notification, it gets no error response either.
             None if is_subscription => return Err(None),
+            // Responses, events and `cancel` identify a request by its id, so that must be unique.
             Some(id) if self.session.requests.contains(id) => {
                 let message = "an open request or subscription has the same id";
                 return Err(fail(ErrorObject::invalid(
@@ -263,6 +268,7 @@ impl Connection {
         // handler is polled once here, which runs it up to its first suspension.
         Pin::new(&mut replies).peek().now_or_never();
 
+        // Enter the request in the session's table, through which it can be cancelled.
         let open = self
             .session
             .requests

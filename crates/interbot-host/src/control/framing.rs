@@ -40,6 +40,8 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
         let mut overflow: Option<IdScanner> = None;
         loop {
             let available = self.input.fill_buf().await?;
+            // An empty buffer means that the input has ended. If a line has begun, it is returned
+            // first.
             if available.is_empty() && line.is_empty() && overflow.is_none() {
                 return Ok(None);
             }

@@ -101,7 +101,8 @@ impl<'a> Request<'a> {
             return invalid(&None, "a request must be an object");
         };
 
-        // The id comes first, so that the response to any other mistake can have it.
+        // The id comes first, so that the response to any other mistake can have it. The
+        // specification permits a `null` id, which, unlike a missing one, gets a response.
         let id = match members.remove("id").map(Value::deserialize) {
             None => None,
             Some(Ok(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
@@ -116,6 +117,8 @@ impl<'a> Request<'a> {
             return invalid(&id, "`method` must be a string");
         };
 
+        // Absent parameters become an empty object, from which a method can decode its defaults.
+        // The specification also permits an array, which is left for the method to decode.
         let params = match members.remove("params").map(RawValue::get) {
             None | Some("null") => "{}",
             // Some clients send an empty array for a method without parameters.

@@ -54,6 +54,8 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
+    /// Dials all addresses that `bot` advertises, concurrently, and reports whether it answers
+    /// there itself.
     pub(super) async fn check(self, bot: &Bot) -> Result<Reachability, Error> {
         let status = bot.status().await?;
         let community: CommunityId = status.community.parse()?;
@@ -73,6 +75,8 @@ impl Endpoints {
         };
         let addresses = join_all(status.addresses.into_iter().map(probe)).await;
 
+        // If the proxy is down, every dial fails. A separate check tells that apart from a wrong
+        // address.
         let proxy_error = match &self.proxy {
             Some(proxy) => proxy.check().await.err().map(|error| error.to_string()),
             None => None,

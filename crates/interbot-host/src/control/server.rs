@@ -41,6 +41,10 @@ pub struct Server {
 }
 
 impl Server {
+    /// Builds the table of methods, and subscribes to the bot's events.
+    ///
+    /// `socket` is the result of opening the control socket, or `None` if the bot has no directory.
+    /// `endpoints` serves the method `check_reachability`, and `backups` the method `backup`.
     pub(crate) fn new(
         bot: &Bot,
         socket: Option<Result<ControlSocket, Error>>,
@@ -111,6 +115,7 @@ impl Server {
     pub async fn serve(mut self) -> Result<(), Error> {
         let bot = self.bot;
         let methods = Arc::new(self.methods);
+        // If the socket could not be opened, the bot has warned about that at its start.
         let mut socket = self.socket.and_then(Result::ok);
         let session = || Session::new(bot.clone(), methods.clone());
         let mut connections = JoinSet::new();
