@@ -32,14 +32,18 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
             continue;
         }
 
+        // `left_behind` counts the per-author values of other bots, which this one cannot write.
         let (mut entries, left_behind) = transfer::writable(source, &namespace, kind).await?;
         report.left_behind += left_behind;
         let (existing, _) = transfer::writable(target, &namespace, kind).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
 
         // A batch sets the total of a counter, so adding to it means writing the sum. For
-        // everything else, the new community keeps its own values and deletions.
+        // everything else, the new community keeps its own values and deletions. That includes the
+        // counters of a repeated move, of which only the missing ones are written.
         let mode = if kind == MergeKind::Counter && !is_repeated {
+            // Only the marker's presence matters. It can precede the counters, because all these
+            // writes are discarded after an error.
             markers.put(&community, &Json::from_raw("{}")).await?;
             for entry in &mut entries {
                 let total: i64 = existing.get(&entry.key).map_or(Ok(0), Json::decode)?;

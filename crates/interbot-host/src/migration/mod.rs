@@ -124,7 +124,7 @@ impl Migration {
         };
 
         // Only another community needs a second node. A bot that returns to its own applies with
-        // its present state, after `finish`.
+        // its present state, after `finish`. That is refused only if it is surely still a member.
         if community != status.community {
             refuse_last_voter(bot, &status).await?;
             let builder = migration.staged(&migration.staging).await?;
@@ -188,7 +188,8 @@ impl Migration {
         self.admitted(|_| {}).await?;
 
         // Stop the program's bot, and reopen its state in a node that only this function can reach.
-        // Otherwise the program could write values after they have been copied.
+        // Otherwise the program could write values after they have been copied. An error in
+        // stopping is ignored, because the node is opened anew from whatever is durable.
         let _ = self.current.stop().await;
         let dir = self.dir.clone();
         let lock = unblock(move || DirLock::acquire(&dir)).await?;
@@ -203,6 +204,7 @@ impl Migration {
         };
 
         // The applicant's state is about to be copied or renamed, so it must be closed.
+        // Only a running node can report its role in the new community, so that is read first.
         let role = applicant.status().await?.status;
         applicant.stop().await?;
         // This node gets the program's transports, because it must reach the old community to leave
@@ -267,6 +269,7 @@ impl Migration {
             .await?;
 
         // Leaving cannot be undone, so it comes after the commit.
+        // A sole member, or a bot that is no longer a member, has nobody to tell.
         let has_fellow_members = status.is_member && status.members > 1;
         report.is_still_member = has_fellow_members && !leave(old).await;
         Ok(report)
@@ -347,12 +350,16 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
         let obstacle = match &status.joining {
             Some(progress) => match progress.phase {
                 Connecting | Downloading | Pending | Voting => &progress.message,
+                // The community's ledger conflicts with what this bot knows, or has a recovery: a
+                // restart of the ledger that bypasses the normal vote. Only the owner may accept
+                // that.
                 ConfirmationRequired => {
                     return Err(failure.with_hint(
                         "The community already lists this bot, and has a recovery that you must \
                          confirm. Run `interbot join` in a new directory with only this bot's `key`.",
                     ));
                 }
+                // The other phases are failures. After a success, `joining` is `None`.
                 _ => return Err(failure.with_hint(&progress.message)),
             },
             None if !status.is_member => {
@@ -422,6 +429,7 @@ fn without_data(outcome: MigrationOutcome) -> MigrationReport {
     }
 }
 
+/// Turns off the built-in transports, so that the node can neither reach a member nor be reached.
 fn offline(builder: Builder) -> Builder {
     #[cfg(feature = "websocket")]
     let builder = builder.disable_transport(BuiltinTransport::WebSocket);
