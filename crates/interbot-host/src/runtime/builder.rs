@@ -390,6 +390,8 @@ impl Builder {
             mut options,
             ..
         } = self;
+        // The rules, description and reason have their own methods, which can be called before or
+        // after the community is chosen. So they are merged into that choice only now.
         options.start = self.start?;
         match &mut options.start {
             Start::Create { rules, description } => {
@@ -409,6 +411,7 @@ impl Builder {
             }
         }
         let settings = self.network;
+        // The options get these addresses back below, together with those of the listeners.
         let advertised = std::mem::take(&mut options.addresses);
         let plan = unblock(move || settings.check(advertised, has_custom_transports)).await?;
 
@@ -448,6 +451,7 @@ impl Builder {
         // Add what the host has found out to the options. The program's own changes come last, so
         // that they can override it.
         options.addresses.clone_from(&network.addresses);
+        // With the CPU's AES instructions, AES-GCM is the faster cipher for links.
         options.prefer_aes |= has_aes();
         // Tell the other members that this bot accepts no links. A custom transport may accept
         // some, which cannot be seen here.
@@ -496,6 +500,8 @@ impl Builder {
             node.handle(clock.now(), Input::Warning(warning))?;
         }
 
+        // The program's handle sends its requests to the driver, which passes them to the node in
+        // the event loop.
         let (bot, mut driver) = client::channel(&node);
         let backups = BackupSource {
             dir,
@@ -503,6 +509,8 @@ impl Builder {
             storage: storage.handle(),
         };
         let server = Server::new(&bot, socket, endpoints, backups);
+        // The application's tasks, such as handlers of commands, run on tokio. Otherwise the driver
+        // would poll them, and one that blocks would hold up the event loop.
         driver.set_spawner(|task| drop(tokio::spawn(task)));
 
         // The registrations are queued before the event loop starts, so that the commands are

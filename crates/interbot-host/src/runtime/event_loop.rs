@@ -1,4 +1,8 @@
 //! The task that owns a node, and connects it to its streams, storage, timers and handles.
+//!
+//! A *link* is the node's connection to one peer, and runs on one stream of a transport. Its
+//! *route*, or path, says how that stream reaches the peer. On some transports it can change while
+//! the stream is open.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -44,7 +48,8 @@ pub(super) struct Network {
     /// The latest addresses of the transports that are not fallbacks, from when they had any. A
     /// fallback's addresses lead through an intermediary, such as a relay.
     pub(super) direct: Vec<String>,
-    /// The addresses of all transports when they were last checked.
+    /// What the bot tells its peers, as of the last check: `advertised`, followed by the addresses
+    /// of the transports.
     pub(super) addresses: Vec<String>,
 }
 
@@ -118,6 +123,8 @@ pub(super) struct EventLoop {
 }
 
 impl EventLoop {
+    /// Starts the transports, and a task for each that accepts its connections. The node does not
+    /// run until [`spawn`](Self::spawn).
     pub(super) fn new(
         node: Node,
         driver: Driver,
@@ -126,6 +133,8 @@ impl EventLoop {
         network: Network,
         signal: Option<BoxFuture<'static, ()>>,
     ) -> Self {
+        // Through this handle a transport can query the node, warn the owner, and report new
+        // addresses.
         let (handle, from_transports) = BotHandle::channel(node.id());
         for transport in network.transports.iter() {
             transport.start(handle.clone());
@@ -150,6 +159,7 @@ impl EventLoop {
             pending_dials: HashMap::new(),
             closing: JoinSet::new(),
             signal,
+            // A placeholder that elapses at once, after which `poll_timer` sets the real deadline.
             timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             timer_at: Instant::ZERO,
             wake_at: None,
@@ -218,6 +228,7 @@ impl EventLoop {
             .as_mut()
             .is_some_and(|signal| signal.as_mut().poll(cx).is_ready());
         if is_signalled {
+            // A future that has completed must not be polled again.
             self.signal = None;
             self.request(api::Stop::new());
             has_progress = true;
@@ -240,11 +251,12 @@ impl EventLoop {
             return Poll::Pending;
         }
         for input in inputs {
+            // A stream that has ended must not be polled again, so it is removed at once.
             if let Input::Disconnected(link) = input {
                 self.close_link(link);
             }
-            // The node rejects only inputs that are late, or that arrive while its output queue is
-            // full. The first are harmless, and draining after each input rules out the second.
+            // The node ignores inputs for links that it has closed. It returns an error only if its
+            // output queue is full, which draining after each input rules out.
             let _ = self.node.handle(self.clock.now(), input);
             self.drain();
         }
@@ -279,8 +291,8 @@ impl EventLoop {
 
         if let Poll::Ready(Some(dial)) = self.dials.poll_join_next(cx) {
             has_progress = true;
-            // The node may have closed the link meanwhile. The result of its dial is then
-            // discarded.
+            // If the node has closed the link meanwhile, its dial was aborted, or has finished but
+            // is no longer pending. Either result is discarded.
             if let Ok((link, result)) = dial
                 && self.pending_dials.remove(&link).is_some()
             {
@@ -291,6 +303,8 @@ impl EventLoop {
                         let dialled = Input::Dialled(link, connection.binding);
                         inputs.extend([self.add_connection(link, connection, path), dialled]);
                     }
+                    // No transport supports any of the addresses. Unlike after a failure, the node
+                    // does not dial them again by itself.
                     Err(DialError::Unsupported(cause)) => {
                         inputs.push(Input::Unsupported(link, cause))
                     }
@@ -321,8 +335,10 @@ impl EventLoop {
             .map_or(self.check_at, |at| at.min(self.check_at));
 
         // The periodic check of routes and addresses. It also counts as a timeout, at which the
-        // node notices if the wall clock was set.
+        // node notices if the wall clock was set. `deadline` still has the old `check_at`, and so
+        // is due.
         if now >= self.check_at {
+            // `paths` has only the links whose routes can change.
             let interval = if self.paths.is_empty() {
                 CHECK_INTERVAL
             } else {
@@ -365,6 +381,8 @@ impl EventLoop {
         };
     }
 
+    /// Passes one action of the node to the streams, the dials, the next storage batch or the
+    /// driver of the handles. It never waits: results return as inputs in `poll_progress`.
     fn execute(&mut self, action: Action) {
         match action {
             Action::Send { link, bytes } => self.streams.send(link, &bytes),
@@ -386,6 +404,7 @@ impl EventLoop {
                 });
                 let dial = transport::dial(self.network.transports.clone(), targets.collect());
                 let task = self.dials.spawn(async move { (link, dial.await) });
+                // `close_link` aborts the dial if the node gives up first.
                 self.pending_dials.insert(link, task);
             }
             Action::PauseReading { link } => self.streams.set_paused(link, true),

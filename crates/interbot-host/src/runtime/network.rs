@@ -155,7 +155,8 @@ impl NetworkPlan {
         }
     }
 
-    /// Binds the listeners.
+    /// Binds the listeners, decides whether they advertise the computer's IP address, and creates
+    /// the built-in transports from them.
     pub(super) fn open(mut self) -> Result<BuiltinTransports, Error> {
         let adopted = self.settings.sockets.drain(..).map(Listener::adopt);
         let bound = self.listen.into_iter().map(Listener::bind);
@@ -167,11 +168,13 @@ impl NetworkPlan {
         for listener in &mut listeners {
             listener.is_advertised = advertises_ip;
         }
+        // Other bots need both a listener and an address that leads to it.
         let is_reachable = !listeners.is_empty() && (advertises_ip || !self.advertised.is_empty());
         let sockets = listeners.iter().map(|one| one.address.socket).collect();
 
         // Each listener gets a transport of its own. An enabled scheme without a listener still
-        // needs one for dialling, for which `instances` yields a single `None`.
+        // needs one for dialling, for which `instances` yields a single `None`. `ws` stands for
+        // `wss` too. All of them dial by `route`: directly, or through the proxy.
         let route = Route::new(self.settings.proxy.clone());
         let (tcp, websocket) = listeners
             .into_iter()
@@ -197,6 +200,7 @@ impl NetworkPlan {
             let transport = WebSocketTransport::new(listener, certificate, route.clone());
             transports.push(Arc::new(transport));
         }
+        // Without the feature, `check` has refused such listeners, so this only uses the variable.
         #[cfg(not(feature = "websocket"))]
         drop(websocket);
 

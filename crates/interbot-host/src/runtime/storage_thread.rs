@@ -66,6 +66,8 @@ impl StorageThread {
             for job in queue {
                 let batch = match job {
                     Job::Batch(batch) => batch,
+                    // An operation from a `StorageHandle`, such as a backup. It reports its own
+                    // result.
                     Job::Other(work) => {
                         work(&mut *storage);
                         continue;
@@ -73,6 +75,7 @@ impl StorageThread {
                 };
 
                 // After a failed batch no later one may run, or the stored state would have holes.
+                // The thread also ends if nobody receives the results any more.
                 let result = batch.execute(&mut *storage);
                 let has_failed = result.is_err();
                 if done.unbounded_send(result).is_err() || has_failed {

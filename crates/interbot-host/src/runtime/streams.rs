@@ -70,6 +70,8 @@ impl Streams {
     /// If it appends nothing, the task is woken when a stream is ready.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) {
         self.read_buffer.resize(IO_CHUNK_LEN, 0);
+        // Each polled stream moves to the back. After an early stop, the next call thus begins with
+        // those that were left out.
         for _ in 0..self.streams.len() {
             if inputs.len() >= MAX_INPUTS {
                 break;
@@ -96,7 +98,8 @@ impl LinkStream {
     /// `inputs`.
     fn poll(&mut self, cx: &mut Context<'_>, buffer: &mut [u8], inputs: &mut Vec<Input>) {
         // All streams share one task, so each has its own waker to record whether it was the one
-        // that woke the task. A stream that was not, and has nothing to send, is skipped.
+        // that woke the task. A stream that was not, and has nothing to send, is skipped. If the
+        // task's waker has changed, the stream's is replaced by one that counts as woken.
         if !self.waker.task.will_wake(cx.waker()) {
             self.waker = FlagWaker::new(cx.waker().clone());
         }
@@ -116,6 +119,7 @@ impl LinkStream {
         };
 
         let mut buffer = ReadBuf::new(buffer);
+        // The node pauses a link as backpressure. That stops only reading.
         let read = if self.is_paused {
             None
         } else {
