@@ -2,6 +2,10 @@
 //!
 //! A *blob* is a large value that the node loads on demand. At the start it gets only the key, with
 //! a placeholder as the value.
+//!
+//! An item is *essential* if the bot needs it to know its community or to find the other members.
+//! The *shared data* is what the members replicate. Its keys start with `data/`, and an *entry* is
+//! one write to it.
 
 use std::fs::File;
 use std::io;
@@ -226,6 +230,8 @@ impl Database {
         self.list_table(ESSENTIAL)
     }
 
+    /// Returns the items of `table` in the order of their keys. Fails if one that is not shared
+    /// data is damaged.
     fn list_table(&self, table: Table) -> Result<Vec<StorageItem>, Failure> {
         let table = self.redb.begin_read()?.open_table(table)?;
         let mut items = Vec::new();
@@ -267,6 +273,8 @@ impl Database {
         let transaction = self.redb.begin_read()?;
         let miscounted = || Failure::Damaged("a table has the wrong number of items".into());
 
+        // Damage can hide or repeat rows, so they are counted against the length that redb has
+        // stored.
         for (table, has_blobs) in [
             (ENTRIES, false),
             (ITEMS, false),
@@ -317,7 +325,7 @@ impl Database {
     }
 
     /// Applies `batch` in one durable transaction. An item with an empty value deletes its key.
-    /// Then compacts the file if that is worthwhile.
+    /// Then compacts the file if that is worthwhile. `sequence` is the number of the batch.
     pub(super) fn write<'a>(
         &mut self,
         sequence: u64,
@@ -328,6 +336,7 @@ impl Database {
         for item in batch {
             let (key, value) = (&item.key[..], &item.value[..]);
             if is_blob(key) {
+                // Deleting a blob deletes its placeholder too.
                 let placeholder = if value.is_empty() {
                     value
                 } else {
@@ -368,10 +377,12 @@ impl Database {
             }
         }
 
-        // The header costs another page, so it is written only when it matters: the sequence number
-        // for essential items, and the occupancy after a large change. The new peak is committed
-        // before the compaction. Otherwise a compaction that fails would be tried again, and stop
-        // the bot, after every start.
+        // The header costs another page, so it is written only when it matters. The sequence number
+        // matters for essential items, because it tells which of their two copies is newer. The
+        // occupancy matters after a large change.
+        //
+        // The new peak is committed before the compaction. Otherwise a compaction that fails would
+        // be tried again, and stop the bot, after every start.
         let is_compaction_due = occupancy.take_compaction();
         let has_crossed_step =
             occupancy.bytes / OCCUPANCY_STEP != self.occupancy.bytes / OCCUPANCY_STEP;

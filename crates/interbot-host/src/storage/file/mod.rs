@@ -125,6 +125,8 @@ impl FileStorage {
         operation: impl Fn(&mut Databases) -> Result<T, Failure>,
     ) -> io::Result<T> {
         let files = self.files.as_mut().ok_or_else(closed)?;
+        // An operation begins with the first database, and changes this if it goes on to the
+        // backup.
         files.last_used = ITEMS;
         let symptom = match catch_damage(|| operation(files)) {
             Err(Failure::Damaged(symptom)) => symptom,
@@ -555,6 +557,8 @@ impl StateDir {
         }
 
         let problem = self.describe(ITEMS, defect);
+        // Either step leads to the state that `is_loss_accepted` recognises: there is no database,
+        // and there is a `damaged` file.
         let action = match is_missing {
             true => "create an empty file",
             false => "rename that file to",

@@ -107,7 +107,7 @@ impl PageDir {
         batch: &[StorageItem],
         commit: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<Vec<String>> {
-        // Only the last write of each page counts.
+        // Only the last write of each page counts. An empty value deletes the page.
         let mut latest = BTreeMap::new();
         for item in batch {
             if let Some(name) = page_name(&item.key) {
@@ -142,6 +142,7 @@ impl PageDir {
                 ));
             }
         }
+        // One flush makes all deletions durable. It would fail if the directory does not exist.
         if let Some((path, _)) = deleted.first()
             && self.0.is_dir()
         {
