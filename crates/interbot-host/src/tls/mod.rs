@@ -40,7 +40,8 @@ impl TlsConfig {
     fn build() -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
         let provider = crypto_provider();
         // The certificate is never verified. It has a throwaway key and a generic name, so that it
-        // identifies neither the bot nor this software.
+        // identifies neither the bot nor this software. The common name replaces the default, which
+        // names rcgen.
         let key = rcgen::KeyPair::generate()?;
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
         params
@@ -58,6 +59,7 @@ impl TlsConfig {
         // Links last for days, so resumption would save nothing and let observers correlate them.
         server.send_tls13_tickets = 0;
 
+        // The client accepts any certificate, because the link handshake authenticates the peer.
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()

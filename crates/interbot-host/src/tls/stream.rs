@@ -95,6 +95,8 @@ impl<S: Read + Write> TlsStream<S> {
     fn step(&mut self) -> io::Result<Option<StreamEvent>> {
         let mut buffer = [0; IO_CHUNK_LEN];
         loop {
+            // Report the end of the handshake once, and before any plaintext. The node needs the
+            // channel binding for its own handshake.
             if !self.is_established && !self.session.is_handshaking() {
                 self.is_established = true;
                 let binding = match &self.session {

@@ -104,7 +104,9 @@ pub async fn serve_with<T, A, D>(
             }
         }
 
-        // All connections share the limiter's slots, but each has its own forwarded source.
+        // All connections share the limiter's slots, but each has its own forwarded source. That is
+        // the client's address as a reverse proxy reports it during the handshake, and it decides
+        // evictions from then on.
         let forwarded_for = ForwardedFor::default();
         let handshake = (incoming.handshake)(HandshakeLimiter {
             slots: limiter.slots.clone(),
@@ -114,6 +116,7 @@ pub async fn serve_with<T, A, D>(
         let deliver = deliver.clone();
         let source = incoming.source;
         let task = tasks.spawn(async move {
+            // A handshake that fails or times out just closes its connection.
             if let Ok(Ok(result)) = handshake.await {
                 deliver(source, result).await;
             }

@@ -115,6 +115,7 @@ impl Transport for WebSocketTransport {
                 // used.
                 if let Some(certificate) = certificate {
                     let hello = read_client_hello(stream, limiter).await?;
+                    // The files are read for every connection, so that a renewal needs no restart.
                     let config = spawn_blocking(move || certificate.reload()).await?;
                     let stream = hello.into_stream(config).await?;
                     return Ok(accept_upgrade(&path, stream).await?.0);
@@ -122,7 +123,8 @@ impl Transport for WebSocketTransport {
 
                 let (connection, client) = accept_upgrade(&path, stream).await?;
                 // Anyone can send `X-Forwarded-For`, so it is believed only from this computer or
-                // its private network, where a reverse proxy would be.
+                // its private network, where a reverse proxy would be. Without it, all clients of
+                // that proxy would count as one source in the limits on handshakes.
                 if let Some(client) = client
                     && !is_public(source)
                 {
