@@ -145,6 +145,7 @@ impl Backup {
     }
 
     /// Restores the bot in `dir`, and returns the path under which any previous state is kept.
+    /// Unless `may_replace` is `true`, such state is an error.
     fn install(&self, dir: &Path, may_replace: bool) -> Result<Option<PathBuf>, Error> {
         let io_error = |error| files::error(dir, &error);
         let (mut reader, header) = Reader::open(&self.file)?;
@@ -192,6 +193,8 @@ impl Backup {
         if !has_key {
             write_key(dir.join(KEY), &header.identity)?;
         }
+        // The backup has an empty configuration if the bot had none. A file that is already in the
+        // directory is kept.
         if !header.config.is_empty() && !exists(&dir.join(CONFIG))? {
             files::write_new(&dir.join(CONFIG), |file| file.write_all(&header.config))
                 .map_err(io_error)?;
@@ -206,6 +209,8 @@ impl Backup {
 
 /// Writes the backup of the bot with the data directory `dir` to the new `file`. `for_each`
 /// supplies the items, like [`Storage::for_each`]. Blocks.
+///
+/// `dir` is `None` for a bot without a directory, whose backup has an empty configuration.
 pub(crate) fn write(
     file: &Path,
     dir: Option<&Path>,

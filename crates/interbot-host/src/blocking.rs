@@ -122,6 +122,8 @@ impl Bot {
         let thread = thread::Builder::new().name("interbot".into()).spawn(run);
         let thread = thread.map_err(io_error("cannot start a thread"))?;
 
+        // The first error is that the thread has ended without a report, which takes a panic. The
+        // second is the reported failure of the start.
         let bot = started.recv().map_err(|_| Error::stopped())??;
         Ok(Self(Arc::new(HostThread {
             bot,

@@ -86,8 +86,8 @@ impl DataDir {
         let lock = DirLock::acquire(&path)?;
         Self::check_format(&path)?;
 
-        // Clean up after a process that was killed during a move to another community, a restore or
-        // a backup.
+        // A process may have been killed after committing a restore or a move to another community,
+        // or during a backup. Install the committed state, and delete the leftover backups.
         install_next_state(&path).map_err(io_error)?;
         remove_temporary_backups(&path);
 

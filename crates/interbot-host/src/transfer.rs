@@ -221,7 +221,8 @@ pub async fn import(
     mut batch: api::PutBatch,
     mut on_report: impl FnMut(api::BatchReport),
 ) -> Result<(), Error> {
-    // Number the entries that share a date, so that the records of a log keep their order.
+    // Number the entries that share a date, so that the records of a log keep their order. The
+    // numbers start at 1. An entry without a date needs none, because it is a new write.
     let mut entries = std::mem::take(&mut batch.entries);
     sort(&mut entries);
     for tied in entries.chunk_by_mut(|a, b| a.written_at == b.written_at) {
@@ -234,7 +235,8 @@ pub async fn import(
         return write(bot, &batch, &entries, on_report).await;
     }
 
-    // Skip the keys that already have the same value and expiry.
+    // Skip the keys that already have the same value and expiry. Normalising makes equal JSON
+    // values equal as text.
     let content = |entry: &BatchEntry| (entry.value.clone().normalised(), entry.expires_at);
     let (present, _) = writable(bot, &batch.namespace, batch.kind).await?;
     let present: HashMap<_, _> = present.iter().map(|it| (&it.key, content(it))).collect();
@@ -246,8 +248,10 @@ pub async fn import(
     on_report(report);
 
     // The node refuses dates in a batch that overwrites. So the dated entries are first written in
-    // a mode that only adds new keys, which keep their dates.
+    // a mode that only adds new keys, which keep their dates. `taken` collects the keys that it
+    // skips, because they have a value or a deletion. They are not reported yet.
     let adding = batch.clone().with_mode(WriteMode::SkipExistingAndDeleted);
+    // `sort` has put the dated entries first.
     let dated = entries.partition_point(|entry| entry.written_at.is_some());
     let mut taken = HashSet::new();
     write(bot, &adding, &entries[..dated], |mut report| {
@@ -256,7 +260,8 @@ pub async fn import(
     })
     .await?;
 
-    // The keys that were taken, and the entries without a date, are then written as new values.
+    // The keys in `taken`, and the entries without a date, are then written as new values, without
+    // dates.
     entries.retain_mut(|entry| {
         let was_dated = entry.written_at.take().is_some();
         !was_dated || taken.contains(&entry.key)

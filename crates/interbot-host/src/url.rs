@@ -51,6 +51,7 @@ impl Address {
 
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         // If the authority ends with a bracket, its last colon is part of an IPv6 address.
+        // Without a port the scheme's default applies, and `tcp` has none.
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !authority.ends_with(']') => (host, port.parse().ok()?),
             _ => (authority, default_port?),
@@ -64,6 +65,7 @@ impl Address {
             "ws" | "wss" => path.starts_with('/') && !path.contains('#'),
             _ => true,
         };
+        // A URL must escape spaces, control characters and everything outside ASCII.
         if !is_path_valid || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
             return None;
         }
