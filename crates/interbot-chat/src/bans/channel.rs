@@ -2,6 +2,10 @@
 //!
 //! Changes are computed when they can be sent, not when a shared ban changes. A ban that ends
 //! while others are ahead of it is therefore never set.
+//!
+//! The *integration* is the program that connects the session to the chat network. It *reports*
+//! each channel with its ban list, and carries out the events that change the list. A listed ban is
+//! *managed* if it was set because of such an event. Only those are ever removed.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +38,7 @@ pub(crate) struct BanList {
 #[derive(Debug)]
 struct Wanted {
     ban: ChannelBan,
-    /// The rank by age.
+    /// The position among all shared bans, which are ordered by age. A newer ban has a higher rank.
     rank: usize,
     /// The lifts that would exempt this channel from the bans of the mask, and are not in effect.
     /// If there are none, an operator has removed the mask, and it is not set again.
@@ -70,7 +74,8 @@ impl BanList {
         let report = std::mem::take(&mut channel.bans);
         let mut old = std::mem::take(&mut self.listed);
 
-        // Rebuild the list from the report. Afterwards `old` has the bans that the report lacks.
+        // Rebuild the list from the report. Afterwards `old` has the bans that the report lacks. A
+        // ban that stays keeps its `announced_expiry`, or the integration would be told that again.
         for entry in &report {
             if let Ok(mask) = entry.mask.parse::<Mask>() {
                 let key = mask.canonical().to_owned();
@@ -90,7 +95,8 @@ impl BanList {
 
         // The integration sets `apply_bans` only while it knows the whole ban list. Unless this
         // report and the previous one both have it, the absence of a ban does not show that it was
-        // removed.
+        // removed. The absent bans are then just forgotten, and those that are wanted are requested
+        // again.
         if self.channel.apply_bans && channel.apply_bans {
             for (key, missing) in old {
                 if !missing.is_confirmed {
@@ -121,6 +127,8 @@ impl BanList {
     /// Selects this channel's bans from all shared bans, which are ordered by age.
     pub(crate) fn set_shared(&mut self, bans: &[Ban], config: &Config) {
         self.wanted.clear();
+        // The loop puts back the unsaved lifts of the bans that still apply. The others are
+        // dropped.
         let unsaved = std::mem::take(&mut self.unsaved_lifts);
 
         for (rank, ban) in bans.iter().enumerate() {
@@ -133,8 +141,9 @@ impl BanList {
                 continue;
             }
 
-            // Bans with different scopes can have the same mask, which then stays until the last
-            // of them expires.
+            // Bans with different scopes can have the same mask, which then stays until the last of
+            // them expires. An expiry of `None` is permanent. The oldest ban supplies the reason
+            // and the rank, and the mask is completed so that all servers read it alike.
             let new = ChannelBan {
                 mask: ban.mask.completed(),
                 reason: ban.reason().into(),
@@ -215,7 +224,8 @@ impl BanList {
     }
 
     /// Returns the next change of at most `max_masks` masks, and assumes that it is carried out.
-    /// Removals come first, because they make room. Then the newest bans are set.
+    /// Removals come first, because they make room. Then the newest bans are set. If the list
+    /// cannot hold all bans, the oldest are thus the ones that are left out.
     pub(crate) fn take_change(&mut self, max_masks: usize) -> Option<Event> {
         let channel = self.channel.name.clone();
 

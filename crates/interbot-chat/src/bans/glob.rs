@@ -65,8 +65,11 @@ pub(super) fn intersects(a: &str, b: &str, mapping: CaseMapping) -> bool {
     sequences_intersect(&a, &b, '*', '?')
 }
 
-/// Searches the product automaton. State `(i, j)` is reachable if some text matches both `a[..i]`
-/// and `b[..j]`, where a star at either position may have consumed its end.
+/// Returns `true` if some text matches both `a` and `b`, in which `star` is `*` and `any` is `?`.
+///
+/// It searches the product automaton. State `(i, j)` is reachable if some text matches both
+/// `a[..i]` and `b[..j]`, where a star at either position may have consumed its end. In the last
+/// state, both patterns are used up.
 fn sequences_intersect<T: Copy + Eq>(a: &[T], b: &[T], star: T, any: T) -> bool {
     // State `(i, j)` has the index `i * width + j`. Every transition leads to a higher index, so
     // one pass finds all reachable states.
@@ -79,7 +82,9 @@ fn sequences_intersect<T: Copy + Eq>(a: &[T], b: &[T], star: T, any: T) -> bool 
             continue;
         }
         match (a.get(state / width), b.get(state % width)) {
-            // A star either ends here, or consumes the other pattern's next element.
+            // A star either ends here, or consumes the other pattern's next element. Whichever
+            // pattern has the star, the two successors are the same: one step in `a`, or one in
+            // `b`.
             (x, y) if x == Some(&star) || y == Some(&star) => {
                 if x.is_some() {
                     reachable[state + width] = true;

@@ -174,14 +174,22 @@ impl Range {
         states.contains(&pattern.len())
     }
 
-    /// Exact for one address. An address has many spellings, so for a wider range only the groups
-    /// before the first wildcard or `::` are compared, which errs towards `true`.
+    /// Returns `true` if the lower-case `pattern` can match the text of an IPv6 address in this
+    /// range.
+    ///
+    /// A single address is tried only in its canonical spelling (RFC 5952). A wider range has too
+    /// many addresses to try, and `::` can stand for different groups in each. So only the groups
+    /// before the pattern's first wildcard or `::` are compared, which errs towards `true`.
+    ///
+    /// That is the safe side for a ban: a bot refuses one that may match an owner or itself.
+    /// `Mask::matches`, which recognises owners, never compares a range with a pattern.
     fn intersects_ipv6_pattern(self, pattern: &str) -> bool {
         if self.prefix == 128 {
             let address = Ipv6Addr::from_bits(self.address).to_string();
             return glob::intersects(pattern, &address, CaseMapping::Ascii);
         }
 
+        // A pattern with any other character, such as a host name's dot, cannot match an address.
         let is_address = pattern
             .chars()
             .all(|c| c.is_ascii_hexdigit() || ":*?".contains(c));
@@ -194,6 +202,7 @@ impl Range {
         };
 
         // The complete groups at the start define a range that contains all matching addresses.
+        // Each has 16 bits, and an address has eight. The empty group of a `::` ends them.
         let complete = pattern[..wildcard]
             .rsplit_once(':')
             .map_or("", |(groups, _)| groups);

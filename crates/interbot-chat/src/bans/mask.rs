@@ -350,7 +350,9 @@ impl FromStr for Mask {
             return Err(InvalidMask::InvalidCharacter);
         }
 
-        // Solanum cuts a mask at the first `$` after its first character.
+        // Solanum cuts a mask at the first `$` after its first character. The rest is the
+        // *forward*: a channel to which it sends the banned users. A `$` at the start introduces an
+        // extban instead.
         let dollar = text.match_indices('$').find(|(at, _)| *at > 0);
         let (mask, forward) = text.split_at(dollar.map_or(text.len(), |(at, _)| at));
         let mut forms = Forms::default();
@@ -364,6 +366,7 @@ impl FromStr for Mask {
         }
 
         forms.push(forward);
+        // The bot sets the completed form, which can be longer than the text.
         if forms.completed.len() > MAX_MASK_LEN {
             return Err(InvalidMask::TooLong(forms.completed.len()));
         }
@@ -377,6 +380,7 @@ impl FromStr for Mask {
 
 /// Parses a mask without a `$#channel` suffix, and appends it to `forms`.
 fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
+    // A Matrix user id is `@name:server`.
     let is_matrix_user = text
         .strip_prefix('@')
         .is_some_and(|id| id.contains(':') && !id.contains(['!', '@']));
@@ -385,8 +389,9 @@ fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
         return Ok(Target::MatrixUser(normalise(text)?));
     }
 
-    // An extban starts with `$`, or with a name and a colon. An IPv6 address such as `fe::1` can
-    // start in the same way, but is a host.
+    // An extban starts with `$`, or with a name and a colon. The name may follow UnrealIRCd's `~`,
+    // or a `!` that negates it. An IPv6 address such as `fe::1` can start in the same way, but is a
+    // host.
     let is_address = |text: &str| {
         text.split('/')
             .next()
@@ -420,6 +425,7 @@ fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
             Target::RealName(normalise(argument)?.replace('_', "?"))
         }
         _ => {
+            // The meaning of this argument is unknown, so its case and its stars are kept.
             forms.push_exact(argument);
             return Ok(Target::Unknown);
         }

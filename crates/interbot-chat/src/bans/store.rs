@@ -2,6 +2,9 @@
 //!
 //! The key is a hash of the canonical mask and the scope, so members agree on a ban whatever their
 //! spelling, reason and duration. Readers validate every entry.
+//!
+//! A record *mirrors* a network's ban list if `share` has copied it from the bot's own list there.
+//! Later calls keep such records in step with that list, and leave all others alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -101,8 +104,8 @@ pub(super) fn ban_id(mask: &Mask, scope: &Scope) -> String {
         .into()
 }
 
-/// Returns the key and value with which this bot endorses a ban from a file. The row is an exported
-/// record, or a mask and its reason.
+/// Returns the key and value with which this bot endorses a ban from a file. The file's row is
+/// either a ban id with an exported record, or a mask with its reason as a string.
 pub(crate) fn imported_entry(
     key: &str,
     value: &Json,
@@ -137,6 +140,8 @@ pub(crate) fn imported_entry(
         }
     };
 
+    // A server may truncate the mask, which can widen it, so the truncated form is checked. The
+    // objections that depend on a bot's settings are checked whenever it loads the bans.
     if record.mask.after_truncation().is_too_broad() {
         return Err(invalid(format!(
             "cannot ban {}: {}",
@@ -248,6 +253,7 @@ impl BanStore {
             .collect();
         ends.sort_by_key(|end| std::cmp::Reverse((end.is_none(), *end)));
         let threshold = self.config.limits.ban_threshold;
+        // The settings are validated, so `threshold` is at least 1.
         let end = ends.get(threshold as usize - 1);
         let active = end.is_some();
         // An inactive ban lasts as long as any voter endorses it or, if none does, as long as its
@@ -256,7 +262,8 @@ impl BanStore {
 
         // An exemption records the newest endorsement at the time when it was made. If all present
         // ones are newer, the exempted ban has ended while this bot was offline, and the exemption
-        // does not apply to this new one.
+        // does not apply to this new one. `first` is the oldest endorsement that counts, so it
+        // decides that. An inactive ban has ended too.
         let mut lifts: Vec<String> = exemptions
             .range(id.to_owned()..)
             .take_while(|(key, _)| key.starts_with(id))
@@ -308,8 +315,8 @@ impl BanStore {
             .ok_or_else(|| invalid("the ban has already expired"))
     }
 
-    /// Deletes this bot's endorsements of `mask`, and exempts the bans that remain active.
-    /// Returns the bans that remain.
+    /// Deletes this bot's endorsements of `mask` in `scope`, or in all scopes if that is `None`,
+    /// and exempts the bans that remain active. Returns the bans that remain.
     pub(crate) async fn remove(
         &self,
         mask: &Mask,
@@ -387,7 +394,8 @@ impl BanStore {
             }
         }
 
-        // Write in concurrent batches, because concurrent writes share a disk flush.
+        // Write in concurrent batches, because concurrent writes share a disk flush. The size of a
+        // batch bounds the requests that are open at once.
         for batch in changes.chunks(256) {
             let writes = batch
                 .iter()
@@ -448,8 +456,9 @@ impl BanStore {
 
         let mask: Mask = mask.parse()?;
         match objection(&mask, &scope, &self.config) {
-            // These two objections depend on this bot's network and on what it knows about itself
-            // and its owners. Other bots may be able to set the ban.
+            // These two objections say only that the ban is for another network, or that this bot
+            // lacks the facts to check it. Other bots may be able to set it. Any other objection
+            // shows that the ban is unsafe, so this bot does not endorse it.
             None | Some(Objection::OtherNetwork | Objection::Unverifiable) => {}
             Some(objection) => return Err(invalid(format!("cannot ban {mask}: {objection}"))),
         }
