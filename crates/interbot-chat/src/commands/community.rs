@@ -56,13 +56,15 @@ impl CommunityCommand {
                 .values()
                 .map(|(name, value)| format!("{name}={value}"))
                 .join(" "),
+            // `invite` and `join` return a whole reply: one is secret, and the other has an event.
             Self::Invite(role) => return invite(bot, role).await,
             Self::Invitations => invitations(bot).await?,
             Self::Revoke(id) => {
                 bot.revoke_invitation(id).await?;
                 "The invitation is revoked.".into()
             }
-            // The receipt repeats what was voted on (M-50).
+            // The node's message repeats what was voted on, so that the owner can check that the
+            // number meant the intended proposal (M-50).
             Self::Vote(proposal, choice) => bot.vote(proposal, choice).await?.message,
             Self::Propose(words) => propose(bot, &words).await?,
             Self::Withdraw(proposal) => bot.withdraw(proposal).await?.message,
@@ -125,6 +127,8 @@ async fn status(bot: &Bot) -> Result<String, Error> {
     let members = text::count(status.members as usize, "member");
     let links = text::count(status.links as usize, "link");
 
+    // The problems get a line each: a reason to upgrade this bot, members on another branch of the
+    // membership ledger, with which it exchanges no data, and a wrong clock.
     let others = status.other_branches.iter();
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let problems: String = upgrade
@@ -226,6 +230,9 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         rest = text::split_word(rest).1;
     }
 
+    // A bot to admit is not in the member list, so only its full id identifies it. `promote` and
+    // `demote` check the direction against the member's present role. Without a `role`, the first
+    // chooses the next higher one, and the second a learner.
     let change = match verb {
         "admit" => ProposedChange::admit(
             subject
@@ -263,10 +270,11 @@ fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
     ))
 }
 
-/// Handles an invitation, or a part of one that is too long for a message.
+/// Handles an invitation, or a part of one that is too long for a message. `nick` is the owner who
+/// has sent it, and is told the result of the move.
 async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
     // A part without the prefix of an invitation continues the earlier parts. Any other starts
-    // anew.
+    // anew. The stored parts are cleared, and are put back below only if more can follow.
     let earlier = chat.replace_partial_invitation(String::new());
     let (text, parsed) = match part.parse::<Invitation>() {
         Err(ParseCodeError::WrongPrefix(_)) => {

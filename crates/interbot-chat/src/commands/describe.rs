@@ -81,7 +81,8 @@ pub(crate) fn ban(ban: &Ban, now: UnixMillis) -> String {
     )
 }
 
-/// Describes an open or closed proposal to the owner of a bot with this `status`.
+/// Describes an open or closed proposal to the owner of a bot with this `status`. The status only
+/// decides whether the text says how to vote, which it does not for `None`.
 pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> String {
     let Proposal {
         number,
@@ -121,8 +122,8 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
         proposal.remaining_ms.unwrap_or_default(),
     ));
 
-    // A new proposal has no votes, since even its author's follows in a later block (M-49). An
-    // empty tally is therefore left out.
+    // A new proposal has no votes, since even its author's follows in a later block of the
+    // membership ledger (M-49). An empty tally is therefore left out.
     let progress = if proposal.yes.is_empty() && proposal.no.is_empty() {
         format!("Voting ends in {remaining}")
     } else {

@@ -1,4 +1,8 @@
 //! Executes the commands about factoids, karma and bans.
+//!
+//! A *factoid* is a short text that chat users teach under a key. *Karma* is a score that they
+//! change with `NAME++` and `NAME--`. A bot *endorses* a ban by writing it to the shared data, and
+//! the ban is *active* while enough voters do.
 
 use std::time::Duration;
 
@@ -74,6 +78,7 @@ pub(crate) async fn execute(
 
         // Karma.
         Command::Karma(Some(key)) => format!("`{key}` has karma {}.", karma.get(&key).await?),
+        // Without a name, show the ten highest scores. `text::list` thus never cuts this list.
         Command::Karma(None) => match &karma.top(MAX_LISTED / 2).await?[..] {
             [] => "There are no scores yet. NAME++ adds one.".into(),
             top => {
@@ -99,6 +104,7 @@ pub(crate) async fn execute(
             let now = bot.now().await?.wall;
             let expires_at =
                 duration.map(|duration| UnixMillis(now.0 + duration.as_secs() * 1_000));
+            // The default scope is all channels of all networks.
             let scope = resolve_scope(chat, message, scope)?.unwrap_or_default();
 
             let ban = chat
@@ -116,6 +122,7 @@ pub(crate) async fn execute(
             )
         }
         Command::Unban { mask, scope } => {
+            // Without a scope, this removes the mask in all scopes.
             let remaining = chat
                 .unban(&mask, resolve_scope(chat, message, scope)?.as_ref())
                 .await?;
@@ -132,6 +139,7 @@ pub(crate) async fn execute(
         Command::Why(subject) => describe::votes(&bot.proposal(subject).await?),
         Command::Offers => chat.describe_offers(message.role).await?,
         Command::Call { command, text } => return chat.call_offer(message, command, text).await,
+        // These replies can recommend commands too, so they are qualified like the help.
         Command::Community(command) => {
             let reply = command.execute(chat, nick).await?;
             return Ok(Reply {
@@ -227,11 +235,13 @@ fn replaced(chat: &Chat, old: Option<Fact>) -> String {
     )
 }
 
-/// Returns how many items of one line each fit into the reply, with a line for the rest.
+/// Returns how many items of one line each fit into the reply, with a line for the rest. A reply
+/// has at most 4 lines in a channel, and 12 in private.
 fn max_items(message: &Message) -> usize {
     if message.channel.is_some() { 3 } else { 11 }
 }
 
+/// Lists the versions of a factoid, newest first, with the numbers that `undo` accepts.
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
     let versions = chat.facts(message).history(key).await?;
     let now = chat.bot().now().await?.wall;
@@ -253,6 +263,7 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
         } else {
             format!("{} via ", version.user)
         };
+        // Only an import can date a write back to 0, which is no real time to show an age for.
         let age = match version.written_at.0 {
             0 => "imported".into(),
             at => text::duration(Duration::from_millis(now.0.saturating_sub(at))) + " ago",
@@ -283,6 +294,7 @@ async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Err
     // List the active bans first, and within each group the newest. The bans are ordered by age,
     // so a stable sort and a reversal achieve that.
     bans.sort_by_key(|ban| ban.active);
+    // 340 bytes fit into one line of `text::wrap`, so each ban takes only one.
     let lines = bans
         .iter()
         .rev()

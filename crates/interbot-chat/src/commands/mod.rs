@@ -275,6 +275,7 @@ impl Invocation {
         let spec = match &self.kind {
             Kind::BuiltIn(spec) => spec,
             Kind::KarmaChange => {
+                // `Invocation::karma` has parsed the same text, so this does not fail.
                 return parse::karma_change(&self.text).ok_or_else(|| unknown(word));
             }
             Kind::Unknown => return Err(unknown(word)),

@@ -91,7 +91,8 @@ impl Command {
     }
 }
 
-/// Parses the `text` that follows the name of the command `spec`.
+/// Parses the `text` that follows the name of the command `spec`. If its words fit no form of that
+/// command, the error shows its usage.
 pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let community = |command| Ok(Command::Community(command));
@@ -102,6 +103,8 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         // Factoids.
         ("what", [_, ..]) => Ok(Command::What(key(text)?)),
         ("learn", _) => {
+            // `assignment` has removed any quotes from the key before the `=`, so that is parsed
+            // directly, here and in `alias`.
             let (key, text) = assignment(text).ok_or_else(|| spec.usage_error())?;
             if text.len() > MAX_LEARNED_LEN {
                 return Err(invalid(format!(
@@ -124,7 +127,8 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         ("forget", [_, ..]) => Ok(Command::Forget(key(text)?)),
         ("history", [_, ..]) => Ok(Command::History(key(text)?)),
         ("undo", [_, ..]) => {
-            // Users count versions from 1, as `history` lists them.
+            // Users count versions from 1, as `history` lists them. The command has an index from
+            // 0. A suffix that is no such number is a part of the key.
             let numbered = text.rsplit_once(" #").and_then(|(name, number)| {
                 Some((name, number.parse::<usize>().ok()?.checked_sub(1)?))
             });
