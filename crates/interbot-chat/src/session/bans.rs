@@ -1,4 +1,9 @@
 //! Follows the shared bans, and announces their changes.
+//!
+//! A member *endorses* a ban in the shared data, and the ban is *active* while enough voters do. A
+//! bot sets it unless it has an *objection*, such as that it matches an owner. An *exemption* keeps
+//! a bot from setting a ban that its owner has removed. A *lift* does so for one channel, in which
+//! an operator has removed the ban.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +41,7 @@ impl Chat {
     /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.
     pub(super) async fn watch_bans(self, signals: Receiver<()>) -> Result<(), Error> {
         // Subscribe before the first read, so that no change is missed. A signal appears as `None`.
+        // So does an error of a subscription, and both cause a reload.
         let watch = api::Watch::new(bans::NAMESPACE).with_kind(MergeKind::PerAuthor);
         let (opened, writes) = self.bot().subscribe(watch);
         let mut events = stream::select(
@@ -45,15 +51,19 @@ impl Chat {
         opened.await?;
 
         let (mut wake_announcer, changes) = Signal::new();
+        // The ids of the refused bans that the owners have been told about.
         let mut refused = BTreeSet::new();
         let mut announcer = Some(changes);
         loop {
             let voters = bans::voters(self.bot()).await?;
+            // Delete the exemptions of bans that have ended. They have no effect any more, so a
+            // failure can wait for the next round.
             if let Err(error) = self.ban_store().prune().await {
                 tracing::debug!(%error, "cannot delete an exemption");
             }
 
             let bans = self.reload_bans().await?;
+            // With this setting off, the bans are still applied, but refusals are not reported.
             if self.state().config.bans {
                 self.report_refusals(&bans, &mut refused).await?;
             }
@@ -155,7 +165,8 @@ impl Chat {
         Ok(bans)
     }
 
-    /// Tells the owners about each active ban that this bot has begun to refuse.
+    /// Tells the owners about each active ban that this bot has begun to refuse. `refused` has the
+    /// ids that were refused at the previous call, and is replaced by the present ones.
     async fn report_refusals(
         &self,
         bans: &[Ban],
@@ -317,7 +328,8 @@ fn describe_changes(
     now: UnixMillis,
 ) -> Option<String> {
     // One bot announces for all. A ban that this bot merely cannot verify, or is exempt from, may
-    // be set by the others, so it is included. One with any other objection is left out.
+    // be set by the others, so it is included. The other objections mean that the ban is unsafe or
+    // for another network, and it is left out.
     let is_acceptable = |ban: &Ban| {
         matches!(
             ban.objection,
@@ -350,7 +362,9 @@ fn describe_changes(
         ended.push(format!("The shared ban of {} has ended.", ban.subject()));
     }
 
-    // A few changes get a line each. More would flood the channel, so they are only counted.
+    // A few changes get a line each. More would flood the channel, so they are only counted. A line
+    // is cut to 340 bytes, which `text::wrap` does not break, so that a long one cannot push out
+    // the others.
     match added.len() + changed.len() + ended.len() {
         0 => None,
         1..=MAX_ITEMISED => {

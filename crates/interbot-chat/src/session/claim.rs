@@ -204,8 +204,9 @@ impl Chat {
         Ok(task)
     }
 
-    /// Returns `None` for a private message, which no other bot sees. Tasks of different `kind`s
-    /// are independent.
+    /// Returns the tasks under which the bots claim `message`, or `None` for a private message,
+    /// which no other bot sees. `kind` is a part of their keys, so tasks of different kinds are
+    /// independent.
     pub(super) async fn message_task(
         &self,
         kind: &str,
@@ -229,6 +230,7 @@ impl Chat {
         // The exact form is the decoded text, and the lossy form has U+FFFD wherever another bot
         // may have failed. Each form that exists gets a task, and the last is the main one: the
         // exact form if this bot could decode the message, and else the lossy one.
+        // `redecode` first repairs UTF-8 that this bot has read as Latin-1.
         let Fingerprint { exact, lossy } =
             Fingerprint::new(&message.nick, &text::plain(&redecode(&message.text)));
         let is_decoded = exact.is_some();
@@ -328,6 +330,8 @@ impl Task {
 
     /// Like [`claim`](Self::claim), without a timeout.
     async fn bid(&self, stage: Stage) -> Result<Outcome, Error> {
+        // This is not won yet. It exists from the start, because that keeps the occurrence number
+        // reserved however long the bid takes.
         let mut claim = Claim::new(self.clone(), stage);
 
         // This bot's last line in the channel was refused or not sent, and the next may fail too.
@@ -353,7 +357,7 @@ impl Task {
             }
             Ok(ClaimOutcome::DoneBy(winner)) => Some(winner),
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
-            // A reader may not claim.
+            // A reader may not claim. It watches the others' claims, and acts if none of them does.
             Err(error) if error.kind == ErrorKind::PermissionDenied => self.watch(stage).await?,
             Err(error) => {
                 // This bot cannot claim, for example as a former member. It still has to serve its

@@ -136,23 +136,28 @@ impl Chat {
     async fn run(&self, message: Message, invocation: Invocation) -> Result<(), Error> {
         // Not every command is claimed. Each bot executes its own owner's commands, and those that
         // address it by name. The latter are claimed all the same where messages have ids, as on
-        // Matrix, because two bots can have the same name there.
+        // Matrix, because two bots can have the same name there. `is_shared` means that the bots
+        // share the message, so that only one may act. Without a task, every claim below succeeds.
         let is_named = after_name(&text::plain(&message.text), &self.state().config).is_some();
         let is_shared = invocation.role() < Role::Owner && (!is_named || message.id.is_some());
         let task = self.command_task(&message).await?.filter(|_| is_shared);
 
         let now = self.now().await?;
-        // A shared command that no member offers gets no reply. This comes after creating the task,
+        // There is no reply if the command could only be another member's and none offers it, or if
+        // the sender is a bot of the community or is flooding. This comes after creating the task,
         // because all bots must count every occurrence of the message.
         if !self.is_available(&invocation).await? || self.is_ignored(now, &message).await {
             return Ok(());
         }
 
-        // A refusal is not returned yet: like any other error, it becomes the reply below.
+        // Parse the command, and charge it to a visitor's daily limits. A refusal is not returned
+        // yet: like any other error, it becomes the reply below.
         let command = self.admit(now, &invocation, &message).await;
         let mut responder = Responder::new(self, message.clone(), CLAIM_TIMEOUT);
+        // This delays the error, so that a bot that has the command can reply first.
         responder.is_unknown_command = invocation.is_unknown();
         let has_effect = command.as_ref().is_ok_and(Command::has_effect);
+        // If another bot executes the command, it also gives the reply.
         if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
             return Ok(());
         }
@@ -198,6 +203,8 @@ impl Chat {
         if invocation.shared_name().is_none() {
             responder.complete();
         }
+        // If another bot replies instead, any claim that is still held on a call is completed too,
+        // so that no further bot repeats the call.
         if responder.claim(task.as_ref(), stage).await? {
             responder.send(reply);
         } else {
@@ -282,8 +289,8 @@ pub(super) fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> 
 
 /// Finds the command in a message, or returns `None` if it has none that this bot handles.
 fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
-    // Bots start their own lines with `BOT_MARK`. Taking such a line for a command would let a user
-    // run it with that bot's privileges.
+    // Bots start their own lines with `BOT_MARK`, an invisible character. Those lines can quote a
+    // user, who could thus run a command with that bot's privileges.
     if message.text.len() > MAX_MESSAGE_LEN || is_own_or_marked(message, config) {
         return None;
     }
@@ -291,6 +298,7 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
     // A text is marked as a command by the integration, by the prefix or by the bot's name.
     let text = text::plain(&message.text);
     let command = message.command.as_deref().map(text::plain);
+    // An empty prefix means that there is none. It would otherwise match every text.
     let after_prefix = text
         .strip_prefix(&config.prefix)
         .filter(|_| !config.prefix.is_empty());
@@ -388,6 +396,8 @@ impl Responder {
             None => MAX_PRIVATE_LINES,
         };
 
+        // In a channel, a reply starts with the sender's nickname, unless it is an action (`/me`)
+        // or is to be shown exactly as written.
         let is_addressed = !matches!(reply.style, ReplyStyle::Action | ReplyStyle::Verbatim);
         let is_action = reply.style == ReplyStyle::Action;
         let line = |text: String| match channel {
@@ -410,7 +420,8 @@ impl Responder {
             })
         };
 
-        // The result of a call is already wrapped.
+        // The result of another member's command is already wrapped, with that member's name in
+        // each line.
         let lines: Vec<String> = match reply.style {
             ReplyStyle::Call | ReplyStyle::FailedCall => {
                 reply.text.lines().map(String::from).collect()
@@ -420,6 +431,7 @@ impl Responder {
         let mut events: VecDeque<Event> = lines.into_iter().map(say).collect();
         events.extend(reply.event);
 
+        // The outbox lets senders take turns, and counts the lines that wait for each visitor.
         let sender = Some(VisitorId::of(&message));
         chat.enqueue(
             Priority::of_answer(message.role),

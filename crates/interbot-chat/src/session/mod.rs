@@ -115,6 +115,8 @@ impl Chat {
     pub fn open(bot: &Bot, config: Config) -> Result<(Self, Events), Error> {
         config.validate()?;
 
+        // The state keeps the sending end of each channel. The receiving ends go to the tasks and
+        // the output stream below.
         let (tasks, spawned) = mpsc::unbounded();
         let (wake_output, output_signals) = Signal::new();
         let (wake_bans, ban_signals) = Signal::new();
@@ -154,6 +156,7 @@ impl Chat {
         chat.spawn(chat.clone().watch_queue(queue_progress));
 
         // `work` yields no events. It is merged with the output so that polling drives the tasks.
+        // `None` puts no limit on how many run concurrently.
         let work = spawned
             .for_each_concurrent(None, |task| task)
             .into_stream()

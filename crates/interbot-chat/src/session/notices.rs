@@ -143,9 +143,13 @@ impl Chat {
                     (Topic::Members, message)
                 }
                 Ok(Event::JoinProgress(progress)) => match progress.phase {
+                    // In these phases of this bot's own application, nothing has been decided yet,
+                    // and the owner has nothing to do.
                     JoinPhase::Connecting | JoinPhase::Downloading => continue,
                     _ => (Topic::Members, describe::join_progress(&progress)),
                 },
+                // The bot has switched to another membership ledger, which the checkpoint
+                // identifies. The members may differ there.
                 Ok(Event::CheckpointAdopted { checkpoint }) => (
                     Topic::Members,
                     format!("This bot now follows the checkpoint {checkpoint}."),

@@ -2,6 +2,9 @@
 //!
 //! A session registers one command with its node, whose help text is the list of its offers. The
 //! list thus reaches the other members with the bot info, and ends with the session.
+//!
+//! That command is the session's *endpoint*. The *bot info* is the record that each member
+//! publishes about itself. A *provider* is another member's session that has offers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -140,7 +143,8 @@ impl Chat {
         }
     }
 
-    /// Serves the offers of the current settings. `changes` reports new ones.
+    /// Serves the offers of the current settings. `changes` signals new settings, and changes of
+    /// this bot's membership, after which a failed registration may succeed.
     pub(super) async fn serve_offers(self, mut changes: Receiver<()>) -> Result<(), Error> {
         let mut reported = Vec::new();
         loop {
@@ -214,6 +218,7 @@ impl Chat {
             blake3::hash(unique.as_bytes()).to_hex().as_str()
         );
         let user = text::excerpt(&call.user, MAX_NICK_LEN);
+        // The channel has one more place for its sender, so it holds a full result and `Returned`.
         let (sender, progress) = mpsc::channel(MAX_RESULT_LINES);
 
         {
@@ -256,6 +261,8 @@ impl Chat {
             state.calls.running.insert(nick.clone(), sender);
             state.emit(Event::Run {
                 command: call.command,
+                // The text comes from another member. Its control characters must not reach the
+                // plugin.
                 text: text::plain(&call.text),
                 nick: nick.clone(),
             });
@@ -381,6 +388,7 @@ impl Chat {
         let endpoint = Command::<Call, Option<Vec<String>>>::named(&provider.endpoint);
         let call = self.bot().call(endpoint, call).on(provider.member.id);
         let (style, result) = match call.timeout(CALL_TIMEOUT).await {
+            // The provider is in the channel, and has declined.
             Ok(None) => (ReplyStyle::Call, String::new()),
             Ok(Some(lines)) if lines.is_empty() => (
                 ReplyStyle::FailedCall,
@@ -392,6 +400,7 @@ impl Chat {
                 ReplyStyle::FailedCall,
                 format!(
                     "Error: {}",
+                    // The user knows the command by its name, and not by the endpoint's.
                     error.message.replace(&provider.endpoint, &command)
                 ),
             ),

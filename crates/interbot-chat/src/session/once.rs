@@ -174,8 +174,11 @@ impl Chat {
         is_history: bool,
         mut outputs: Receiver<Output>,
     ) -> Result<(), Error> {
+        // The task is created even if no output follows, because all bots must count every
+        // occurrence of a message to agree on its key.
         let task = task.await?;
         let received_at = self.now().await?;
+        // Each is `None` until its first line is decided, and then `true` if the lines are sent.
         let mut answer_verdict = None;
         let mut error_verdict = None;
 
@@ -211,6 +214,7 @@ impl Chat {
                 (Stage::Answer, &mut answer_verdict)
             };
             match *verdict {
+                // The claim went with the first line, so the others have none.
                 Some(true) => self.state().release_line(output.id, None),
                 Some(false) => self.state().discard_line(output.id),
                 None => {

@@ -185,9 +185,10 @@ impl State {
             interval: Duration::from_millis(limits.line_interval_ms),
         };
 
-        // Unpaced events, including changes of a ban's expiry, go first and ignore the rate limit.
-        // While `bans` is `None`, the shared bans have not been validated against the current
-        // settings, so no ban list may change.
+        // Unpaced events go first and ignore the rate limit. They include the changes of a ban's
+        // expiry, which only inform the integration and send nothing to the server. While `bans` is
+        // `None`, the shared bans have not been validated against the current settings, so no ban
+        // list may change.
         if self.outbox.unpaced.is_empty() && self.bans.is_some() {
             self.outbox.unpaced.extend(
                 self.channels
@@ -237,8 +238,9 @@ impl State {
             event = self.pop(Priority::Announcement);
         }
 
-        // With `ping`, the integration reports each line by its receipt number when it has sent it.
-        // The claims wait for that, so that another bot answers if the line is lost.
+        // With the setting `ping`, the integration reports each line by its receipt number when it
+        // has sent it. The claims wait for that, so that another bot answers if the line is lost.
+        // `sending` has them only if this is the last line of its item.
         if self.config.ping
             && let Some(Event::Say(line)) = &mut event
         {
@@ -297,6 +299,7 @@ impl Chat {
             sent.into_iter().for_each(Claim::complete);
 
             loop {
+                // The clock fails only if the bot has stopped, which ends the stream.
                 let now = chat.now().await.ok()?;
 
                 let overflows = chat.state().take_overflows();
@@ -311,6 +314,8 @@ impl Chat {
                 let next = chat.state().next_output(now);
                 match next {
                     Next::Event(event) => {
+                        // A server can ignore a mask that it does not support, so check later that
+                        // these bans are listed.
                         if let Event::Ban { channel, bans } = &event {
                             chat.spawn(
                                 chat.clone()
