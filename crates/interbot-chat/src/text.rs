@@ -13,6 +13,7 @@ const QUOTE_MARK: &str = "> ";
 pub(crate) const BOT_MARK: &str = "\u{200b}";
 /// Ends the last line of a truncated text.
 const ELLIPSIS: &str = " …";
+/// The bytes that remain for the text of a line, after everything that may be added to it.
 const MAX_CONTENT_LEN: usize = MAX_LINE_LEN - BOT_MARK.len() - QUOTE_MARK.len() - ELLIPSIS.len();
 
 /// Keeps other bots from taking a wrapped line for a command, which they would run with the
@@ -101,6 +102,7 @@ pub(crate) fn wrap_with_room(text: &str, max_lines: usize, room: usize) -> Vec<S
     for paragraph in text.lines().map(plain) {
         let mut rest = paragraph.as_str();
         while !rest.is_empty() {
+            // Text remains, but no line does. The ellipsis shows that it was cut.
             if lines.len() == max_lines {
                 if let Some(last) = lines.last_mut() {
                     last.push_str(ELLIPSIS);

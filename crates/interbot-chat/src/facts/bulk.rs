@@ -115,6 +115,7 @@ impl Facts {
             let name = fact.key.clone();
             match fact.sanitised() {
                 Err(error) => report.rejected.push(Rejection::new(&name, error)),
+                // An empty text is how a forgotten factoid is stored.
                 Ok((_, fact)) if fact.text.is_empty() => report
                     .rejected
                     .push(Rejection::new(&name, "the text is empty")),
@@ -130,6 +131,7 @@ impl Facts {
                     } else {
                         fact.changed_at
                     };
+                    // If a channel has its own factoids, `scope` prefixes their keys.
                     let entry = api::BatchEntry::new(self.scope.stored(&key), Json::encode(&fact)?);
                     entries.push(entry.with_written_at(written_at));
                 }
@@ -182,7 +184,8 @@ fn involves(fact: &Fact, user: &str) -> bool {
 fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -> Option<Fact> {
     // A version is unwanted if it is recent, and the user has made it or has written its text. A
     // factoid's own date is used, because an import or a move keeps it. One from another bot's
-    // database has none, and so is never recent.
+    // database has none, and so is never recent. A version that forgot the factoid has only the
+    // date of its write.
     let is_unwanted = |version: &FactVersion| {
         let fact = version.fact.as_ref();
         let changed_at = match fact {
@@ -210,6 +213,7 @@ fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -
             let restores_users_text = fold(&new.by) == user && new.editor.is_some();
             restores_users_text && old.editor.is_none() && old.text == new.text && old.by == new.by
         };
+        // The original is not skipped. It is examined next, and stays if it is older than `since`.
         if let Some(distance) = history.as_slice().iter().position(is_original) {
             history.by_ref().take(distance).for_each(drop);
         }
