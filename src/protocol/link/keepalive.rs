@@ -41,9 +41,8 @@ pub(super) struct Keepalive {
     /// The time after which an unanswered PING counts as missed.
     ping_timeout: Duration,
     last_received: Instant,
-    /// When this bot last sent anything on the link, or forgave a timeout because its timer fired
-    /// late (L-49.4). A peer that only sends would otherwise hear nothing and time out, so a long
-    /// silence in this direction also causes a PING (L-42).
+    /// When this bot last sent anything on the link. A peer that only sends would otherwise hear
+    /// nothing and time out, so a long silence in this direction also causes a PING (L-42).
     last_sent: Instant,
     /// When the latest keepalive PING was sent, or `None` if the peer has sent anything since.
     ping_sent_at: Option<Instant>,
@@ -183,10 +182,6 @@ impl Keepalive {
             self.ping_sent_at.is_some() || !self.sends_pings || self.probe_deadline.is_some();
         if is_late && is_waiting_for_peer && !self.late_timer_ignored {
             self.late_timer_ignored = true;
-            // Nothing is sent here. Unlike the end of a pause, this case also restarts the interval
-            // since the last send, so no PING is due at once when the response is read. It occurs
-            // only once until the peer is heard again.
-            self.last_sent = now;
             self.restart_timers(now);
             return Ok(false);
         }
@@ -235,8 +230,9 @@ mod tests {
     #[test]
     fn liveness_probe_timeout_is_ignored_once_if_timer_fires_late() {
         let mut keepalive =
-            Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Server, false, Instant::ZERO);
+            Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Client, false, Instant::ZERO);
         assert!(keepalive.start_probe(Instant::ZERO));
+        keepalive.handle_ping_sent(Instant::ZERO, [0; 16]);
         let late = Instant::from_millis(11_001);
         assert!(matches!(keepalive.handle_timeout(late), Ok(false)));
         let again = late + Duration::from_secs(10);

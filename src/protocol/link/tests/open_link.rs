@@ -121,6 +121,21 @@ fn timer_firing_late_restarts_idle_timeout_instead_of_closing_link() {
 }
 
 #[test]
+fn server_that_was_suspended_after_a_ping_sends_the_next_before_the_client_times_out() {
+    let (mut client, mut server) = open_pair();
+    let pinged = Instant::from_millis(20_000);
+    assert_eq!(server.handle_timeout(pinged), None);
+    assert_eq!(feed(&mut client, pinged, &server.take_output()), []);
+    assert_eq!(client.wake_at(), Some(Instant::from_millis(55_000)));
+
+    // The server wakes 18 s later, and its timer fires before it reads the ECHO.
+    let woke = Instant::from_millis(38_000);
+    assert_eq!(server.handle_timeout(woke), None);
+    assert_eq!(feed(&mut server, woke, &client.take_output()), []);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(40_000)));
+}
+
+#[test]
 fn wrong_or_unsolicited_keepalive_response_closes_link() {
     let (mut client, mut server) = open_pair();
     let echo = |client: &mut Link, nonce: &[u8; 16]| {
