@@ -120,6 +120,7 @@ impl Rules {
             ("threshold", "none") => new.early_threshold = None,
             ("threshold", _) => new.early_threshold = Some(number(value).map_err(expected)?),
             ("min-yes", "auto") => new.min_yes = None,
+            // The number is capped at the number of voters, so the greatest one means all.
             ("min-yes", "all") => new.min_yes = Some(u16::MAX),
             ("min-yes", _) => new.min_yes = Some(number(value).map_err(expected)?),
             ("min-available", _) => new.min_available = number(value).map_err(expected)?,

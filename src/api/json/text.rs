@@ -70,13 +70,14 @@ pub(super) fn normalise(text: &[u8]) -> Option<String> {
     Some(normal)
 }
 
-/// Appends the normal form of `text` to `out`, in which equal values have equal bytes.
+/// Appends the normal form of `text` to `out`. Values that differ only in the order of members or
+/// in escapes have the same normal form. Numbers keep their spelling, so `1` and `1.0` differ.
 ///
 /// `text` must come from [`compact`], whose limit on the depth bounds the recursion.
 fn write_normal(text: &str, out: &mut String) -> serde_json::Result<()> {
     match text.as_bytes() {
         [b'{', ..] => {
-            // The map sorts the members by name.
+            // The map sorts the members by name. Of several with the same name, it keeps the last.
             let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
             out.push('{');
             for (index, (name, value)) in members.iter().enumerate() {
