@@ -198,6 +198,8 @@ impl Links {
             let proof = entry.link().and_then(Link::peer);
             entry.authenticated = proof.map(|proof| proof.peer).filter(is_valid_id);
         }
+        // A client on another branch gets only a restricted link (M-65). Settle that first, because
+        // restricted links are admitted by other rules.
         self.restrict_if_across_branches(cx, id);
 
         match self.decide_admission(cx, id) {
@@ -205,6 +207,8 @@ impl Links {
                 if let Some(old) = replaces {
                     self.close(cx, old, CloseCode::Replaced);
                 }
+                // The OK is the last step of the handshake, so it opens the link on the server's
+                // side.
                 if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut)
                     && link.send_ok(now).is_ok()
                     && link.is_open()
@@ -231,8 +235,10 @@ impl Links {
     /// Decides whether the authenticated client of the link `id` is admitted.
     ///
     /// The checks are in the order that L-23 prescribes: membership, penalty, challenge reuse and
-    /// duplicate link.
+    /// duplicate link. The check for a second process is a special case of the last.
     fn decide_admission(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> AdmissionDecision {
+        // A verdict is due only on a link whose client has authenticated, so these two checks
+        // should never fail.
         let Some(link) = self.table.get(id).and_then(LinkEntry::link) else {
             return AdmissionDecision::Drop(PeerError::BadFrame);
         };
@@ -244,7 +250,9 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
 
-        // The client of a restricted link need not be a member, but competes for a slot.
+        // The client of a restricted link need not be a member, but competes for one of a limited
+        // number of slots. An applicant's credentials identify its invitation, which raises its
+        // priority.
         let credentials = proof.params.credentials.clone();
         let is_restricted = self
             .table
@@ -264,7 +272,8 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::Full, remaining);
         }
 
-        // L-24: a member must not reuse a challenge string.
+        // L-24: a challenge must be fresh, so a member must not repeat one of its recent strings.
+        // That is a protocol violation, which gets no response (L-53).
         let seen = &mut self.handshakes.received_challenges;
         if !seen.insert(peer, &proof.challenge) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
@@ -279,6 +288,7 @@ impl Links {
 
         match self.table.find_duplicate(id, peer) {
             // L-54: of two links in opposite directions, the one dialled by the lower id stays.
+            // `Side::Client` means that this bot has dialled the old one.
             Some((old, Side::Client)) if peer < cx.machines.local_id() => {
                 AdmissionDecision::Admit {
                     replaces: Some(old),
@@ -312,7 +322,8 @@ impl Links {
 
     /// Handles a completed handshake on either side.
     pub(super) fn on_open(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
-        // Even a link that was requested as a member link may have to be restricted.
+        // A link that was requested as a member link is restricted if its peer is on another branch
+        // (M-65), or if this bot is outdated (M-68.3).
         let is_across_branches = self.restrict_if_across_branches(cx, id);
         self.restrict_if_outdated(cx, id);
 
@@ -341,7 +352,8 @@ impl Links {
             params: proof.params.clone(),
         };
 
-        // Record which branch of the ledger the peer has announced in its handshake (L-60).
+        // Membership tracks the members on other branches, to warn the owner of them. The handshake
+        // has announced the branch of the peer, unless it has no ledger (L-60).
         if let (Some(membership), Some(branch)) =
             (&mut cx.machines.membership, branch_of(&proof.params))
         {
@@ -360,12 +372,14 @@ impl Links {
             round_trip,
         };
         if is_member_link {
-            // L-18: a restricted link never replaces a member link with the same peer.
+            // Only member links can be duplicates. A restricted link never replaces one (L-18).
             self.close_duplicates(cx, id, peer, side);
             cx.machines.handle_member_link_up(cx.now, &link);
+            // The overlay has to learn that this peer needs no dial any more.
             self.are_targets_stale = true;
         } else {
             cx.machines.handle_restricted_link_up(cx.now, &link);
+            // If the peer is joining, tell it whom else it can dial (M-54).
             self.send_fallbacks(cx, id);
         }
 

@@ -89,6 +89,9 @@ impl Links {
         let Some(peer) = peer else {
             return;
         };
+        // The overlay has to learn of the end in any case. A backoff is needed only if the peer
+        // will be dialled again: it is a member or is wanted for a restricted link, and no other
+        // member link with it is open.
         self.are_targets_stale = true;
         let is_wanted = cx.is_member(&peer) || self.restricted.includes(&peer);
         if !is_wanted || self.is_linked(&peer) {
@@ -118,6 +121,7 @@ impl Links {
             self.overlay.handle_duplicate(now, peer, now + probe);
         }
 
+        // A dial that has never opened affects which addresses the next one tries (N-9).
         if entry.opened_at.is_none() {
             self.note_failed_dial(peer, entry, reason);
         }
@@ -143,6 +147,8 @@ impl Links {
         id: LinkId,
         binding: ChannelBinding,
     ) {
+        // The dial may have timed out or been abandoned meanwhile. A repeated report, or one about
+        // an inbound link, is ignored too.
         let Some(entry) = self.table.get(id) else {
             return;
         };
@@ -150,10 +156,13 @@ impl Links {
             return;
         };
 
-        // Ask for a restricted link if this bot's membership is in doubt at that peer, or if this
-        // bot is outdated and may share nothing but its ledger (M-47, M-68.3).
+        // Ask for a restricted link if the peer may not know this bot as a member: it is the
+        // inviter or a substitute for it, is the source of a checkpoint, or has refused this bot
+        // (M-47). An outdated bot always asks for one, because it may share nothing but its ledger
+        // (M-68.3).
         let (kind, credentials) = if self.restricted.includes(&peer) || cx.machines.is_outdated() {
-            // An applicant presents the hash of its token.
+            // An applicant presents the hash of its invitation's token, which earns it a slot at
+            // the inviter. `None` keeps the default credentials, the random id of this run.
             let membership = cx.machines.membership.as_ref();
             let credentials = membership.map(|membership| membership.credentials_for(&peer));
             (LinkKind::Restricted, credentials)
@@ -176,6 +185,7 @@ impl Links {
         let now = cx.now.instant;
         let seed = *self.random.secret();
         let config = self.handshakes.config_with(kind, credentials);
+        // A server drops a member that repeats a challenge, so the recent ones are avoided (L-24).
         let challenges = &mut self.handshakes.sent_challenges;
         let link = Link::dial_with_cache(config, now, seed, binding, peer, challenges);
         if let Some(entry) = self.table.get_mut(id) {

@@ -127,12 +127,14 @@ impl Links {
 
         let mut overflowing = Vec::new();
         self.table.update_dirty(|link, entry| {
-            // A link whose queue exceeds the hard limit is closed after this pass (P-11).
+            // A link whose queue exceeds the hard limit must close (P-11). That changes the table,
+            // so it is done after this pass.
             if entry.is_queue_overflowing() {
                 overflowing.push(link);
             }
 
-            // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
+            // Stop reading from a link that is over its rate limit (P-9), and from all while
+            // storage lags (P-12). A handshake brings no messages, so it may go on.
             let pause =
                 entry.is_open() && (is_storage_behind || entry.rate_limited_until.is_some());
             // A pause or a backlog delays the echoes of pings, so the keepalive would time out on a
@@ -167,6 +169,7 @@ impl Links {
         for id in &overflowing {
             self.terminate(cx, *id, PeerError::Stalled.into());
         }
+        // The state machines have to react to a closed link, and to fill one that has room.
         !overflowing.is_empty() || !self.to_fill.is_empty()
     }
 
@@ -191,7 +194,8 @@ impl Links {
             return;
         };
 
-        // A link has one timer for all its deadlines. Find out which of them have passed.
+        // A link has one timer for all its deadlines. Find out which of them have passed. Clearing
+        // `rate_limited_until` is enough to make `update_flow_control` resume reading.
         entry.rate_limited_until.take_if(|until| *until <= now);
         let is_verdict_due = entry.verdict_at.take_if(|at| *at <= now).is_some();
         let reason = match &mut entry.stage {
@@ -212,6 +216,7 @@ impl Links {
         // P-11: a link with queued messages must keep making progress.
         let is_stalled = entry.send_queue.is_stalled(now);
 
+        // Every reason to close the link takes precedence over a verdict, which could open it.
         if let Some(reason) = reason {
             self.terminate(cx, id, reason);
         } else if is_stalled {

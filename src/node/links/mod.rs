@@ -4,6 +4,12 @@
 //! makes the decisions that depend on the members. The rules are those of the
 //! [wire protocol](crate::manual::protocol).
 //!
+//! In a handshake, the *client* is the side that has dialled. It proves its identity and sends a
+//! random *challenge* string, which the *server* returns reversed. The server's *verdict* is OK or
+//! a refusal (KO), whose *retry-after* is the least time until the next dial, or zero for none. A
+//! *link across branches* joins two bots on different branches of the ledger, and is always
+//! restricted.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `dialling.rs`, `addresses.rs` | Outbound links, and the choice of a peer's addresses |
@@ -166,10 +172,12 @@ impl Links {
     /// Ends the member links with bots that are no longer members, and forgets those bots. An
     /// outdated bot ends all its member links (M-68.3).
     pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
+        // The change may be a recovery. Links that have announced the previous branch then close.
         self.follow_branch(cx);
 
-        // A dial in progress has no `link` yet, and is checked by `handle_dialled`. On an outdated
-        // bot, a link that is still in its handshake is restricted later, by `on_open`.
+        // Find the member links that may no longer be used. A dial in progress has no `link` yet,
+        // and is checked by `handle_dialled`. On an outdated bot, a link that is still in its
+        // handshake is restricted later, by `on_open`.
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
             let is_outdated = cx.machines.is_outdated() && entry.is_open();
@@ -178,7 +186,9 @@ impl Links {
         });
         for id in revoked {
             // The peer may not have the block that has caused this change yet. An open link
-            // therefore stays for a few seconds as a restricted one, to carry that block (M-48).
+            // therefore stays for a few seconds as a restricted one, to carry that block (M-48). A
+            // fixed member list has no blocks, and a link in its handshake can carry none, so the
+            // link then closes at once.
             if cx.machines.is_voted() && self.table.get(id).is_some_and(LinkEntry::is_open) {
                 self.demote(cx, id);
             } else {
@@ -186,7 +196,8 @@ impl Links {
             }
         }
 
-        // Forget the former members, and let the overlay draw from the current ones.
+        // Forget the former members, and let the overlay draw from the current ones. It also keeps
+        // the inviter or the source of a checkpoint, which is dialled even if it is no member.
         let members = cx.machines.members();
         self.restricted.retain_members(members);
         self.handshakes.retain_members(members);
@@ -266,8 +277,9 @@ impl Links {
         // message (M-46).
         let access = Access::of(entry, cx.machines.members());
 
-        // A message with an unknown number is ignored, except on a restricted link, which may carry
-        // only the messages that are listed for it (L-18).
+        // A message with an unknown number may be from a later version, and is ignored (P-1). A
+        // restricted link is the exception: it may carry only the messages that are listed for it
+        // (L-18).
         if MessageKind::is_unknown(&bytes) && !matches!(access, Access::Restricted { .. }) {
             trace!(link = ?id, "dropping message with an unknown number");
             return Ok(None);
@@ -278,11 +290,14 @@ impl Links {
             AccessVerdict::Dispatch => {
                 return Ok(Some(InboundMessage { kind, bytes }));
             }
+            // CONTACTS lists the members that an applicant can dial if its inviter is unreachable
+            // (M-54). That concerns only the links, so the router does not get it.
             AccessVerdict::Fallbacks => {
                 entry.charge(cx.now.instant, CONTACTS_TOKENS);
                 self.restricted
                     .handle_fallbacks(cx, entry.dialled, &bytes)?;
             }
+            // One end has been removed. The peer may not know yet, so it is not at fault (M-48).
             AccessVerdict::Ignore => {
                 trace!(link = ?id, ?kind, "dropping message of a former member")
             }
@@ -321,7 +336,7 @@ struct LinkEnd {
     reason: CloseReason,
     /// The host's explanation, such as "connection refused".
     detail: Option<String>,
-    /// `true` if the application need not know.
+    /// `true` if the end is expected, so that the application need not know of it.
     is_routine: bool,
 }
 
@@ -424,9 +439,11 @@ impl Links {
 
         self.plan_redial(cx, &entry, &reason);
         if let Some(peer) = peer {
+            // The end of an open link can show that the peer has gone offline.
             if entry.opened_at.is_some() {
                 cx.machines.note_departure(peer, &reason);
             }
+            // Restricted links serve the ledger, so a fixed community never dials one.
             if cx.machines.is_voted() {
                 self.plan_restricted_redial(cx, peer, &entry, &reason);
             }
@@ -437,6 +454,8 @@ impl Links {
             }
         }
 
+        // Report when the peer is dialled next. There is no such dial during the shutdown, or while
+        // another member link with it is open.
         let retry_at = match peer {
             Some(peer) if !self.is_shutting_down && !self.is_linked(&peer) => {
                 self.overlay.dial_at(&peer)

@@ -3,6 +3,10 @@
 //! They carry only block sync and joining. An applicant opens one to its inviter, and so does a bot
 //! that a peer has refused as a non-member, in order to learn whether it was removed. A member link
 //! becomes one when a block removes either end, or makes this bot outdated (M-68).
+//!
+//! The *target* of this file is the one peer with which the bot keeps a restricted link: its
+//! inviter, or the *source* from which the owner has told it to download the ledger of a
+//! checkpoint.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
@@ -185,7 +189,9 @@ impl Links {
             return;
         }
 
-        // Strangers and former members rank below learners, and get no addresses.
+        // Only an inbound link has the priority of its peer, and any other has the lowest.
+        // Strangers and former members rank below `Learner` too, and must not learn where the
+        // members are. All other members and the holders of invitations have at least that rank.
         let Some(entry) = self.table.get(id) else {
             return;
         };
@@ -358,7 +364,8 @@ impl Links {
     ) {
         // If a member refuses this bot as unknown, either this bot was removed while it was
         // offline, or the peer has not heard of its admission yet. No member link can open to
-        // settle that, so the next dial asks for a restricted one (M-47).
+        // settle that, so the next dial asks for a restricted one (M-47). After any other end,
+        // including that of the restricted link, the next dial asks for a member link again.
         let is_refused = matches!(
             reason,
             CloseReason::Peer {
@@ -377,6 +384,7 @@ impl Links {
             return;
         }
         if entry.opened_at.is_none() {
+            // The dial has failed. An applicant can follow the ledger at another member meanwhile.
             self.dial_fallback(cx);
         } else {
             // Restricted links have a limited lifetime and volume, so the end of an open one is not
