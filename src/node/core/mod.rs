@@ -64,13 +64,16 @@ pub(super) struct Core {
     storage_watch: StorageWatch,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     last_timeouts: [Instant; MachineId::ALL.len()],
-    /// `true` if a state machine has work that waits for the host to poll.
+    /// `true` if work was put off, mostly because the output queue is too full. [`Self::wake_at`]
+    /// then asks for a timer to continue it.
     is_deferred: bool,
 }
 
 /// Start and shutdown.
 impl Core {
-    /// `bootstrap` is `None` if the member list is fixed.
+    /// Restores the links and state machines from the storage items in `start`.
+    ///
+    /// `bootstrap` says where the ledger comes from, and is `None` if the member list is fixed.
     pub(super) fn restore(
         options: &Options,
         bootstrap: Option<Bootstrap>,
@@ -110,12 +113,14 @@ impl Core {
             core.settings.check_keeps(core.store())?;
         }
 
+        // The parts above have skipped the damaged items that they can do without, and listed them.
         if !start.corrupted_keys.is_empty() {
             core.outbox.notify(Event::StorageCorrupted {
                 keys: start.corrupted_keys,
             });
         }
 
+        // Give every part the member list, and give HEAD gossip this bot's bot info.
         core.propagate_members();
         core.publish_info();
         Ok(core)

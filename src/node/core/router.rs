@@ -7,6 +7,10 @@
 //! A message reaches a link in one of two ways. What must not wait is *pushed* in an action. What
 //! can be bulky is *pulled* by [`Core::fill_next_link`] when the link has room, so that it takes no
 //! memory while the peer is slow.
+//!
+//! A *post* is a broadcast of the application. An *envelope* is a signed message that other members
+//! relay, to one member or to all. *Plumtree* messages maintain the tree along which broadcasts
+//! spread.
 
 use alloc::boxed::Box;
 
@@ -48,6 +52,7 @@ const SCAN_REQUEST_TOKENS: usize = 50;
 /// Inbound messages. Each handler returns the number of tokens that the message costs in addition
 /// to the first, or the violation for which the link must be closed.
 impl Core {
+    /// Decodes a message of this `kind`, and passes it to its state machine.
     pub(super) fn dispatch_message(
         &mut self,
         link: LinkId,
@@ -75,9 +80,12 @@ impl Core {
                 // peer of this link (K-8.3).
                 let from = self.links.peer(link).ok_or(PeerError::BadMessage)?;
                 self.on_command_message(from, message);
+                // Arguments and results are charged by size, at the same rate as shared data.
                 Ok(bytes.len() / DATA_BYTES_PER_TOKEN)
             }
-            // `Links::read` handles or drops these, so they should never get here.
+            // These should never get here. `Links::read` handles CONTACTS itself, and lets neither
+            // of the others through: claims travel only inside envelopes, and the cluster protocol
+            // has its own connections.
             MessageKind::Contacts | MessageKind::Claim | MessageKind::Cluster => {
                 Err(PeerError::BadMessage)
             }
@@ -154,29 +162,36 @@ impl Core {
     fn on_head_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
         let message = decoded(HeadMessage::decode(bytes))?;
 
-        // A request is small, but costs extra for the response that it causes.
+        // A request is small, but costs extra for the response that it causes, at about one token
+        // for each HEAD. The weights are estimates, which P-9 leaves to the receiver.
         let request_tokens = match &message {
-            // Each unknown id causes a request for a 32-byte author id, so four of them cause about
-            // as much traffic as one HEAD.
+            // An announcement lists the short ids of HEADs. For each unknown one, this bot requests
+            // the HEAD by its 32-byte author id, so four cause about as much traffic as one HEAD.
             HeadMessage::Announce(ids) => ids.len() / 4,
             HeadMessage::GetHeads(authors) => authors.len(),
+            // Each hash is answered with one bot info, of up to 2 KiB. It counts as two HEADs,
+            // whatever its size.
             HeadMessage::GetInfo(hashes) => 2 * hashes.len(),
             _ => 0,
         };
 
+        // The only error is a forged HEAD.
         self.machines
             .heads
             .handle_message(self.now, link, message)
             .map_err(|_| PeerError::BadSignature)?;
 
-        // HEADs carry their authors' clocks, so this message may have confirmed the local one.
+        // Until other members confirm this bot's wall clock, the replica does not prune its history
+        // by that clock. HEADs carry their authors' clocks, so this message may be the
+        // confirmation.
         if self.machines.data.doubts_clock() {
             self.machines.check_clock(self.now);
         }
 
-        // Voting periods run only while a quorum is reachable (M-39). Without one, any HEAD may
-        // restore it, so presence is updated at once. With one, the update at each timeout of HEAD
-        // gossip is frequent enough.
+        // Voting periods run only while a quorum is reachable (M-39), which is judged by
+        // *presence*: who is online according to the HEADs. Without a quorum, any HEAD may restore
+        // it, so presence is marked for an update in the next step. With one, the update at each
+        // timeout of HEAD gossip is frequent enough.
         let membership = self.machines.membership.as_ref();
         if membership.is_some_and(|membership| !membership.has_quorum()) {
             self.machines.invalidate_presence();
@@ -250,7 +265,8 @@ impl Core {
                 self.on_claim_action(action);
             }
             // Garbage collection can delete thousands of storage items at once. Leave half of the
-            // output queue to the other state machines, except during the shutdown.
+            // output queue to the other state machines, and let a timer continue after the host has
+            // polled. A shutdown cannot wait for that timer, so it takes all actions.
             MachineId::Data if self.outbox.is_half_full() && !self.links.is_shutting_down() => {
                 self.is_deferred = true;
                 return None;
