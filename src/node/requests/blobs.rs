@@ -83,6 +83,7 @@ fn values_of(response: &mut Response) -> Vec<&mut Json> {
             .iter_mut()
             .map(|entry| &mut entry.value)
             .collect(),
+        // No other response has stored values, so none can wait for a blob.
         _ => Vec::new(),
     }
 }

@@ -1,4 +1,7 @@
 //! Outgoing command calls.
+//!
+//! A *provider* of a command is another member whose bot info lists it. A callee reports
+//! *statuses*, of which a final one is a result, a failure or a refusal.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -32,6 +35,7 @@ struct PendingCall {
 }
 
 impl Calls {
+    /// Calls a command on the named member or, if none is named, on any member that offers it.
     pub(super) fn call(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -49,7 +53,8 @@ impl Calls {
         cx.require_membership()?;
 
         // Choose between a remote call and this bot's own handler. A call without a named callee
-        // goes to another member if possible.
+        // goes to another member if one is online. The empty arms keep the target `Any`, which lets
+        // the state machine choose among the providers.
         let callee = member.map(|member| cx.core.members().find(&member));
         match callee.transpose()? {
             Some(callee) if cx.core.machines().is_reader(&callee) => {
@@ -173,8 +178,9 @@ impl Calls {
         };
 
         // The final results of a call to all members have been delivered already. Report the
-        // unfinished callees too, except silent ones whose bot info shows that they do not offer
-        // the command, and readers, which offer none.
+        // unfinished callees too, except those from which no result was to be expected: readers,
+        // which offer no commands, and silent ones whose bot info lacks the command. Without its
+        // bot info, a callee may offer it.
         if pending.is_to_all {
             for (callee, status) in unfinished {
                 let machines = cx.core.machines();
@@ -189,6 +195,7 @@ impl Calls {
             return cx.end_subscription(pending.request);
         }
 
+        // The request has only one answer, so the error names just the first offline callee.
         if are_offline && let Some((callee, _)) = unfinished.first() {
             let error = offline_error(&pending.command, &cx.named(*callee))
                 .with_hint("the command has not run, so you can call it again later");
@@ -201,6 +208,7 @@ impl Calls {
         let furthest = unfinished
             .into_iter()
             .max_by_key(|(_, status)| status.is_some());
+        // A call has at least one callee, so the default is only a safeguard. It yields a timeout.
         let (callee, status) = furthest.or(last).unwrap_or((cx.core.id(), None));
         cx.finish(
             pending.request,

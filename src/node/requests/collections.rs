@@ -1,4 +1,8 @@
 //! Logs, counts and rankings. They are views of the store, and keep no index of their own.
+//!
+//! A *log* is the set of *records* whose keys have the prefix of one *scope*, followed by a
+//! record's id. It is ordered by `since`, the version of a record's original write. A scan's cursor
+//! is the position of the last record that it has returned.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -269,7 +273,9 @@ impl LogScans {
                 });
                 read_page(&mut first.into_iter())?
             }
-            // For a later page, sort the log once, and find the cursor by binary search.
+            // For a later page, sort the log once, and find the cursor by binary search. A kept
+            // order first has to catch up with the writes since the previous page. The page starts
+            // beyond the cursor, whose record has been returned already.
             Some(cursor) => {
                 let mut sorted = self
                     .take(&log)

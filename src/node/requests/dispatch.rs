@@ -83,6 +83,8 @@ impl Requests {
             Request::Cancel(params) => {
                 // A request that names itself would be answered twice, as cancelled and as done.
                 if params.request != id {
+                    // If the request has registered a command, fail the calls that it is running,
+                    // so that their callers need not wait for a timeout.
                     self.handlers.abandon_invocations(cx, params.request);
                     let error = Error::new(ErrorKind::Cancelled, "the request was cancelled");
                     self.abort(core, params.request, error);

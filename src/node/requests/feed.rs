@@ -190,9 +190,11 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Reports the end of a link or dial, and what follows from it. `message` explains `reason`.
     pub(super) fn report_link_down(&mut self, peer: BotId, reason: CloseReason, message: String) {
         // A member has refused the link because it already has one with another process that uses
-        // this bot's key (L-55).
+        // this bot's key (L-55). That is only the word of the peer, so it is ignored unless the
+        // peer is a member.
         if let CloseReason::Peer {
             code: CloseCode::SecondProcess,
             ..
@@ -203,7 +205,9 @@ impl RequestContext<'_> {
         }
 
         // An applicant explains in its join progress why the inviter is unreachable. The latest
-        // cause is kept for its status, but only the first failure is announced.
+        // cause is kept for its status, but only the first failure is announced. During the
+        // shutdown this bot closes its links itself, which says nothing about the inviter. `None`
+        // is the preview of a ledger, which does not exist yet.
         let is_running = !self.core.links().is_shutting_down();
         let is_inviter = self.core.machines().join_state() == Some(JoinState::Connecting)
             && self.core.links().is_restricted_target(&peer);
@@ -220,7 +224,8 @@ impl RequestContext<'_> {
                 reason: reason_token(reason).into(),
                 message,
             });
-            // Losing the last link makes all members appear offline (H-11).
+            // Losing the last link makes all members appear offline (H-11). That is not reported if
+            // the cause is this bot's own shutdown.
             if is_running {
                 self.report_all_presence();
             }
@@ -293,7 +298,8 @@ impl RequestContext<'_> {
         let members = core.members();
 
         // A bot that catches up on the ledger also gets the events of proposals that have been
-        // closed since. Those are not announced as open.
+        // closed since. Those are not announced as open. The `None` is the decision, which an open
+        // proposal lacks.
         let if_open = |number| {
             let proposal = ledger.state().proposal(number)?;
             Some(Box::new(proposals::describe(core, ledger, proposal, None)))
@@ -331,6 +337,8 @@ impl RequestContext<'_> {
                 cause,
             } => {
                 let member = members.named(id);
+                // The sentence says "This bot" if `member` is `None`. A `status` of `None` means
+                // that the bot is no longer a member.
                 let change = StatusChange {
                     member: (id != core.id()).then_some(&member),
                     status,
@@ -359,6 +367,7 @@ impl RequestContext<'_> {
                     },
                 }
             }
+            // The other events are handled by `Requests::handle_membership_event`, or not reported.
             _ => return None,
         })
     }

@@ -187,8 +187,8 @@ fn hold_until(
     }
 }
 
-/// Returns until when `request` waits for this bot's admission, links or peers, or `None` if it
-/// lacks none of these.
+/// Returns until when `request`, which arrived at `since`, waits for this bot's admission, links or
+/// peers, or `None` if it lacks none of these. The time may have passed already.
 fn start_up_obstacle(
     core: &Core,
     readiness: &Readiness,
@@ -204,7 +204,8 @@ fn start_up_obstacle(
     }
 
     // A bot that has just started takes the other members for offline, until it has linked and
-    // received their HEADs. A call waits for that, instead of failing (K-9).
+    // received their HEADs. A call waits for that, instead of failing (K-9). A member that counts
+    // as online already needs no such wait, and neither does this bot itself.
     let is_unheard = |member: &BotId| {
         let has_news = readiness.has_linked() && machines.heads.get(member).is_some();
         *member != core.id() && !has_news && !machines.commands.is_online(member)
@@ -213,22 +214,26 @@ fn start_up_obstacle(
     match request {
         // An outdated bot opens no member links, so waiting would not help (M-68.3).
         _ if machines.is_outdated() => None,
-        // The pause after a restore ends once this bot is linked with all other members. A bot that
-        // is the only member expects no links, so it waits neither here nor below.
+        // A sole voter that was restored from a backup refuses requests that need a block, until it
+        // is linked with all other members (M-33). A bot that is the only member expects no links,
+        // so it waits neither here nor below.
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
             .filter(|_| !machines.is_alone()),
-        // Without a link, no other member would receive the post or the bid.
+        // Without a link, no other member would receive the post, or the bid for the claim.
         Request::Publish(_) | Request::Claim(_)
             if !readiness.has_linked() && !machines.is_alone() =>
         {
             readiness.first_links_deadline()
         }
-        // A member may be about to advertise the command.
+        // A member may be about to advertise the command, or its bot info may arrive with the first
+        // links. Wait for whichever takes longer.
         Request::Call(call) if call.member.is_none() && !is_offered(core, &call.command) => {
             let deadline = Some(since + ADVERTISEMENT_WAIT).max(readiness.first_links_deadline());
             deadline.filter(|_| !machines.is_alone())
         }
+        // Wait for news of a named callee. If the name is not found, execution reports that at
+        // once.
         Request::Call(call) => {
             let callee = core.members().find(call.member.as_ref()?).ok()?;
             readiness
@@ -238,13 +243,15 @@ fn start_up_obstacle(
         Request::CallAll(_) if machines.members().iter().any(is_unheard) => {
             readiness.first_links_deadline()
         }
-        // M-14: a new voter takes up its vote one block after its admission.
+        // These requests need this bot's vote, which a new voter takes up one block after its
+        // admission (M-14).
         Request::Invite(_) | Request::Propose(_) | Request::Vote(_)
             if machines.own_status() == Some(MemberStatus::Candidate) =>
         {
             Some(membership_deadline)
         }
-        // An invitation needs a quorum, unless it is to rejoin. The first links may bring one.
+        // An invitation needs a quorum to admit the applicant, and the first links may bring one.
+        // An invitation to rejoin admits nobody, so it needs none.
         Request::Invite(invite) if invite.role != InvitedRole::Rejoin => readiness
             .first_links_deadline()
             .filter(|_| machines.is_voted() && !core.can_decide()),

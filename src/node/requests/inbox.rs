@@ -1,4 +1,8 @@
 //! Direct messages: encrypts them into the shared data, and delivers them to subscriptions.
+//!
+//! The [`Mailbox`] indexes the messages for this bot. It stores a *mark* for each one that the
+//! application has acknowledged, so that a restart does not deliver it again. A [`MailId`] consists
+//! of a number and the other member, so sender and recipient have different ids for one message.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -75,6 +79,7 @@ impl Inboxes {
         inboxes
     }
 
+    /// Encrypts a message for one member, and writes it to the shared data.
     pub(super) fn send(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -92,8 +97,10 @@ impl Inboxes {
 
         let now = cx.core.now();
         let recipient = cx.core.members().find(&params.to)?;
+        // The random part keeps the id unique across restarts.
         let id = self.mailbox.next_id(now, recipient, cx.core.random().u64());
         let key = id.key();
+        // The ciphertext is bound to the key of its entry, and decrypts under no other.
         let purpose = SealPurpose::DirectMessage(&key);
         let sealed = cx.core.sealer().seal(purpose, recipient.as_bytes(), body);
         let sealed = sealed.ok_or_else(|| invalid_argument("the recipient's key is invalid"))?;
@@ -109,6 +116,7 @@ impl Inboxes {
         // If this bot's clock is slow, the message expires too early. While there is no other clock
         // to compare it with, remember the message for `correct_expiries`.
         if cx.core.machines().heads.clock_offset_secs().is_none() {
+            // All unchecked messages share one reading of the clocks, which the first one sets.
             if self.unchecked.is_empty() {
                 self.checked_at = now;
             }
@@ -135,11 +143,16 @@ impl Inboxes {
         let elapsed = millis(now.instant.since(self.checked_at.instant));
         let expected = self.checked_at.wall.0.saturating_add(elapsed);
         let was_slow = time.0.saturating_sub(expected) > CLOCK_TOLERANCE_MS;
+        // After a jump in either direction, measure from the new time, so that each jump is handled
+        // once. A clock that was fast has only made the messages last longer, so they are not
+        // rewritten.
         if time.0.abs_diff(expected) > CLOCK_TOLERANCE_MS {
             self.checked_at = Now { wall: time, ..now };
         }
 
-        // Give each message the rest of its lifetime, counted from the corrected time.
+        // Give each message the rest of its lifetime, counted from the corrected time. One whose
+        // lifetime is over anyway is forgotten. No request waits for these writes, so a failure is
+        // only logged.
         if was_slow {
             self.unchecked.retain(|_, deadline| *deadline > now.instant);
             for (id, deadline) in &self.unchecked {
@@ -200,7 +213,10 @@ impl Inboxes {
             }
             // Messages and acknowledgements are entries of the reserved namespaces.
             DataEvent::Store(StoreEvent::Changed(change)) if change.namespace.is_reserved() => {
+                // An own message that has ended needs no correction of its expiry any more.
                 self.forget_if_ended(cx.core, change);
+                // The mailbox may add or drop marks, and names the sender, if any, for which more
+                // messages may be deliverable now.
                 let sender = self.mailbox.handle_change(now, cx.core.replica(), change);
                 self.persist_marks(cx.core);
                 if let Some(sender) = sender {
@@ -283,6 +299,9 @@ impl Inboxes {
 
     /// Gives each subscription the deliverable messages of `sender` that it has not had yet.
     /// Returns `true` if there was such a message, and no blob is being loaded.
+    ///
+    /// The *deliverable* messages are a limited number of the oldest unacknowledged ones. `loaded`
+    /// is the blob that has just arrived, if that is the reason for the call.
     fn deliver_window(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -293,6 +312,7 @@ impl Inboxes {
         let mut missing: BTreeMap<MailId, Vec<RequestId>> = BTreeMap::new();
         for (subscription, senders) in &mut self.delivered {
             let delivered = senders.entry(sender).or_default();
+            // An acknowledged message is never delivered again, so it need not be remembered.
             delivered.retain(|id| self.mailbox.is_unacknowledged(*id));
             let deliverable = self.mailbox.deliverable(sender);
             for id in deliverable.filter(|id| !delivered.contains(id)) {
@@ -374,6 +394,7 @@ impl Inboxes {
             id: id.key(),
             from: core.members().named(id.peer),
             body: Json::from_raw(body),
+            // `since` is the version of the original write, which a renewal of the entry keeps.
             sent_at: entry.since().time(),
         }))
     }

@@ -1,4 +1,8 @@
 //! Invitations, and the join requests that learners forward.
+//!
+//! An invitation has this bot's addresses and a secret *token*, which the applicant presents. An
+//! invitation to *rejoin* admits nobody, and only says where to download the ledger. It is for a
+//! member that has lost its storage, or for a bot whose key was proposed directly.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -52,7 +56,8 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     let invitation = cx.core.invite(&options)?;
 
     // Warn the owner of addresses that may not work, of a fragile number of voters, and of an
-    // admission that cannot be proposed at once.
+    // admission that cannot be proposed at once. `all` also holds for an empty list, which only an
+    // invitation to rejoin can have. This bot then dials the other one (M-54.7).
     let unreachable = list.iter().all(is_private_address).then(|| {
         if list.is_empty() {
             return "this bot only dials, so the returning bot must listen at its earlier address; \
@@ -68,9 +73,11 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
 
     let state = cx.ledger()?.state();
     let local = cx.core.id();
+    // With two voters, every decision needs both.
     let makes_two = params.role == InvitedRole::Voter && state.voter_seats() == 1;
-    // A voter may have only a few proposals at a time, and keeps its last slot for a removal or a
-    // demotion to reader (M-49.5). An invitation to rejoin needs no proposal.
+    // A voter proposes the admission itself. It may have only a few proposals at a time, and keeps
+    // its last slot for a removal or a demotion to reader (M-49.5). A learner leaves the proposal
+    // to the voters, and an invitation to rejoin needs none.
     let must_wait = params.role != InvitedRole::Rejoin
         && state.is_voter(&local)
         && state.used_slots(&local) >= UNRESERVED_SLOTS;
@@ -120,6 +127,7 @@ pub(super) fn revoke(
     cx: &mut RequestContext<'_>,
     params: &api::RevokeInvitation,
 ) -> Result<Reply, Error> {
+    // A community with a fixed member list has no invitations. Say so, instead of "not found".
     cx.ledger()?;
 
     // The owner may give the invitation's short id, which has two hexadecimal digits per byte, or
@@ -138,6 +146,7 @@ pub(super) fn revoke(
              to rejoin admits nobody, and cannot be revoked",
         ));
     };
+    // Once an applicant has presented the token, its admission is up to the voters.
     if let Some(request) = found.request {
         let message = format!("{} has already used that invitation", request.applicant);
         return Err(Error::new(ErrorKind::InvalidState, message)

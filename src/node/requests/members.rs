@@ -60,11 +60,13 @@ pub(super) fn list(core: &Core) -> Vec<api::Member> {
     ids.map(|id| describe(core, id)).collect()
 }
 
+/// Describes a member from the member list, its newest HEAD and its bot info.
 pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
     let machines = core.machines();
     let members = core.members();
     let head = machines.heads.get(&id);
 
+    // The bot info of another member may not have arrived yet, and is then shown as empty.
     let info = if id == core.id() {
         core.own_info()
     } else {
@@ -86,6 +88,8 @@ pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
         is_linked: core.links().is_linked(&id),
         head_age_ms: head.as_ref().map(|entry| millis(entry.age)),
         hops: head.as_ref().and_then(|entry| entry.hops),
+        // The epoch of a HEAD has the height of its author's ledger. With a fixed member list, that
+        // is always 0 and means nothing.
         height: head
             .filter(|_| machines.is_voted())
             .map(|entry| entry.head.state().epoch.height.into()),

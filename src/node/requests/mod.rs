@@ -4,6 +4,12 @@
 //! [`Core`] through a [`RequestContext`]. [`Requests`] only decides which family gets a request
 //! (`dispatch.rs`) or an event (`events.rs`).
 //!
+//! A *blob* is a value that is too long to be part of its entry. The entry has its hash, and a read
+//! has to load it from storage. A *per-author* namespace has a separate value of each key for each
+//! member. A member's *presence* says whether it is online, judged by its HEADs. A *candidate* is a
+//! new voter that has not taken up its vote yet. A *submission* is a proposal, vote, withdrawal or
+//! departure that this bot has submitted to the ledger.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `replies.rs` | Answers each request exactly once, and tracks the open subscriptions |

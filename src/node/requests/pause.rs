@@ -120,6 +120,8 @@ pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     Ok(())
 }
 
+/// Ends a pause on the owner's word: the one after a restore, or else the one after a change of the
+/// clock.
 pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
     let now = core.now();
     let was_restored = awaits_members(core);
@@ -132,6 +134,8 @@ pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
     // A bot can be in both pauses at once. An owner who follows the advice about one must not end
     // the other by accident, so each request ends only one, the pause after a restore first.
     if was_restored {
+        // The pause can hold back garbage collection in the replica (E-10) and, with a ledger, the
+        // signatures of membership (M-33). Both may trust the stored state from now on.
         core.replica().clear_restored(now);
         if let Ok(membership) = core.membership() {
             membership.resume(now);
@@ -144,6 +148,9 @@ pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
         let message = "this computer's clock is behind the rest of the community";
         return Err(Error::new(ErrorKind::ClockSkew, message).with_hint(pause));
     } else {
+        // The owner vouches for the clock, so entries with a future date stem from a time when it
+        // was fast. This bot's are written again with the present date, and those that it cannot
+        // sign move to the history (E-7.1). Without such entries, nothing happens.
         let redated = core.replica().redate(now);
         report.redated_entries = redated.own;
         report.set_aside_entries = redated.set_aside;

@@ -80,13 +80,15 @@ const fn is_replacement(reason: CloseReason) -> bool {
     }
 }
 
+/// Describes each link whose peer is known, including dials and handshakes in progress.
 pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
     let peers = core.links().iter().filter_map(|(id, entry)| {
         let open = entry.link().filter(|_| entry.is_open());
+        // The path is what the host has reported about the transport, if anything.
         let path = entry.path.as_deref();
         let round_trip = path.and_then(|path| path.round_trip);
 
-        // A link whose peer is not known yet is left out.
+        // An inbound link has no peer until its client has authenticated, and is left out.
         Some(api::Peer {
             bot: core.members().named(entry.peer()?),
             state: match (open, &entry.restricted) {
@@ -95,6 +97,7 @@ pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
                 (Some(_), Some(_)) => LinkState::Restricted,
             },
             is_outbound: entry.dialled.is_some(),
+            // An eager link carries whole posts, and any other only their ids.
             is_eager: open.is_some() && core.machines().broadcast.is_eager(id),
             address: entry.address().map(Into::into),
             transport: path.map(|path| path.transport.clone()),
@@ -102,6 +105,7 @@ pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
             open_ms: entry
                 .opened_at
                 .map(|at| millis(core.now().instant.since(at))),
+            // Prefer the transport's current estimate to the one measurement of the handshake.
             round_trip_ms: open.map(|link| millis(round_trip.unwrap_or(link.round_trip()))),
             sent_bytes: entry.send_queue.total_written,
             received_bytes: entry.received_bytes,

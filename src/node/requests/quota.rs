@@ -39,8 +39,8 @@ fn diagnose(core: &Core) -> (String, String) {
         "raise the quota on all members"
     };
 
-    // The quota counts this bot's values, and those of its deletions that must stay because they
-    // hide a value of another member (E-4.1).
+    // The quota counts this bot's values, and its *held* deletions: those that must stay because
+    // they hide a value of another member, which would otherwise reappear (E-4.1).
     let held = held_usage(core);
     let deletions: u64 = held.iter().map(|(_, usage)| usage.entries).sum();
     let values = core.store().counted_usage().entries - deletions;
@@ -58,7 +58,8 @@ fn diagnose(core: &Core) -> (String, String) {
         usage.entries
     );
 
-    // If deletions are at least half of the problem, the remedy depends on that member.
+    // If deletions are at least half of the problem, the remedy depends on that member. It drops
+    // the values in its garbage collection, which it does only as a running member.
     if deletions >= values {
         advice = if !core.machines().members().contains(&id) {
             format!("{member} has left and will never do that, so {raise}")

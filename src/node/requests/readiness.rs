@@ -1,4 +1,7 @@
 //! How far a bot has come since its start or its admission, and the requests that wait for that.
+//!
+//! A member is *ready* once it has the shared data and, if it was admitted as a voter, its vote, or
+//! once it has given up waiting for them.
 
 use core::time::Duration;
 
@@ -67,8 +70,7 @@ impl Readiness {
         self.waiters.remove(id);
     }
 
-    /// Follows this bot's membership, and answers the waiters if it is ready or cannot become
-    /// ready.
+    /// Updates whether this bot is ready, and answers the waiters if it is or cannot become so.
     pub(super) fn advance(&mut self, cx: &mut RequestContext<'_>) {
         let machines = cx.core.machines();
         if !machines.is_member() {
@@ -88,6 +90,7 @@ impl Readiness {
                 self.progress = Some((progress, cx.now()));
             }
 
+            // The only member has nobody to synchronise with.
             let has_data = self.has_synchronised || machines.is_alone();
             // A new voter takes up its vote one block after its admission (M-14). That is worth
             // waiting for only if a quorum is there to commit the block.

@@ -1,4 +1,7 @@
 //! Recovery from a lost quorum: preparing, fetching and confirming checkpoints (M-55).
+//!
+//! The owner first gets a *preview* of what following a checkpoint would change. The bot switches
+//! to that ledger only when the owner confirms it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -72,6 +75,7 @@ impl Recoveries {
         Ok(Reply::Now(Response::PrepareRecovery(preview)))
     }
 
+    /// Downloads the ledger that ends at a checkpoint, and answers with its preview.
     pub(super) fn fetch(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -85,7 +89,8 @@ impl Recoveries {
             return Ok(Reply::Now(Response::FetchCheckpoint(None)));
         }
 
-        // Start the download, and store the address of the source if the owner has named one.
+        // Start the download from all linked peers, and from the source if the owner has named one.
+        // Its address is kept like any other from the owner, but only if the download has started.
         let source = params.source.as_ref();
         let source = source
             .map(|source| parse_source(cx.core, source))

@@ -80,6 +80,7 @@ pub(super) fn status(
     upgrade: &UpgradeNotice,
     started_at: Instant,
 ) -> api::Status {
+    // `None` asks for the replica's current state.
     let data = sync_status(cx.core, None);
     let machines = cx.core.machines();
     let members = cx.core.members();
@@ -88,6 +89,7 @@ pub(super) fn status(
     let online = ids
         .iter()
         .filter(|member| members.presence(member) == Presence::Online);
+    // Restricted links count too, but dials and handshakes do not.
     let links = cx.core.links().iter();
     let links = links.filter(|(_, entry)| entry.is_open());
     let clock_offset_s = machines.heads.clock_offset_secs();
@@ -99,6 +101,7 @@ pub(super) fn status(
             .map_or("", |ledger| ledger.genesis().draft().description())
             .into(),
         branch: machines.ledger().map(|ledger| {
+            // A branch starts with a recovery, or with the genesis, which has no such signer.
             let start = ledger.branch();
             describe_branch(ledger, start, ledger.recovery_signer(start.height))
         }),
@@ -119,9 +122,12 @@ pub(super) fn status(
         data,
         quota: super::quota::status(cx.core),
         clock_offset_s,
+        // The offset is how far this bot's clock is ahead of the other members'. A small one is
+        // normal, and gets no warning.
         clock_warning: clock_offset_s
             .filter(|offset| Heads::is_skewed(*offset))
             .map(|offset| Notice::ClockAhead(offset).to_string()),
+        // The time since the latest sign that another process uses this bot's key.
         duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -143,7 +149,7 @@ pub(super) fn metrics(
     let is_synchronised = status.data.phase == SyncPhase::Synchronised;
 
     // The name, value and help text of each metric. A name that ends in `_total` is a counter, and
-    // any other is a gauge.
+    // any other is a gauge. Those about the ledger are 0 if there is none.
     let metrics = [
         (
             "uptime_seconds",
@@ -254,6 +260,8 @@ pub(super) fn metrics(
         ),
         (
             "pending_storage_writes",
+            // Writes are numbered consecutively. `last_write` leaves out the postponed ones, which
+            // wait to share a commit of the host.
             outbox.last_write() - outbox.last_durable() + outbox.postponed_writes() as u64,
             "Storage writes not yet durable, including postponed ones.",
         ),

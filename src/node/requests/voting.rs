@@ -278,6 +278,7 @@ fn cast_vote(
         .change;
 
     let summary = describe_change(ledger, change);
+    // The warnings are reasons not to agree, so a no vote needs none.
     let message = match choice {
         Choice::Yes => {
             let message = format!("This bot votes yes on proposal {number}: {summary}.");
@@ -330,7 +331,10 @@ pub(super) fn check(cx: &RequestContext<'_>, params: api::CheckProposal) -> Resu
     Ok(Reply::Now(Response::CheckProposal(warnings)))
 }
 
-/// Replaces names by keys and fills in defaults. Returns the change and its default reason.
+/// Converts a change from the form in which owners give it to that of the ledger: replaces names by
+/// keys, and fills in defaults.
+///
+/// Also returns the reason to use if the owner gives none, which is empty except for an admission.
 fn resolve_change(
     cx: &RequestContext<'_>,
     change: ProposedChange,
@@ -338,12 +342,15 @@ fn resolve_change(
     let state = cx.ledger()?.state();
     let members = cx.core.members();
 
-    // The default removal cutoff is the present. A reader already has a cutoff, and raising it
-    // would make void entries valid, so the default never exceeds that one.
+    // The default cutoff is the present, which keeps all that the bot has written so far. A reader
+    // already has a cutoff, and raising it would make void entries valid, so the default never
+    // exceeds that one.
     let now = cx.core.now().wall;
     let default_cutoff = |key: &BotId| state.cutoff(key).map_or(now, |cutoff| cutoff.min(now));
 
     let change = match change {
+        // An admission is a `SetRole` in the ledger, so for a member it would change the role
+        // instead.
         ProposedChange::Admit { bot, .. } if state.member(&bot).is_some() => {
             let message = format!("{} is already a member", members.named(bot));
             return Err(Error::new(ErrorKind::InvalidState, message));
@@ -353,7 +360,8 @@ fn resolve_change(
             role,
             name,
         } => {
-            // What the owner has left open is taken from the bot's join request, if there is one.
+            // What the owner has left open is taken from the bot's join request, if a learner has
+            // forwarded one. Without such a request, the `requested` name and the reason are empty.
             let membership = cx.core.machines().membership.as_ref();
             let membership = membership.ok_or(MembershipError::NoLedger)?;
             let role = role.unwrap_or_else(|| membership.default_role(now, key));

@@ -100,8 +100,9 @@ pub(super) fn put_batch(
         let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
-    // Only the value of a new key can be dated back (E-8). A backdated overwrite could precede its
-    // author's removal cutoff, and so survive the removal.
+    // `written_at` dates an entry back, for example in an import. That is allowed only for the
+    // value of a new key (E-8). A backdated overwrite could precede its author's cutoff, and so
+    // survive the removal of that author.
     let is_dated = |entry: &api::BatchEntry| entry.written_at.is_some();
     if params.mode == WriteMode::Overwrite && params.entries.iter().any(is_dated) {
         return Err(
@@ -112,10 +113,12 @@ pub(super) fn put_batch(
     cx.require_writer()?;
 
     let now = cx.core.now();
-    // In a per-author namespace, only this bot's own value counts as existing.
+    // In a per-author namespace, only this bot's own value counts as existing. `None` selects this
+    // bot as the author.
     let author = value_author(cx.core, namespace, None);
     let mut report = api::BatchReport::default();
-    // The keys that a dry run would have written so far.
+    // The keys that a dry run would have written so far. They count as existing, so that a key
+    // which occurs twice is reported as in a real run.
     let mut planned = BTreeSet::<String>::new();
 
     for entry in params.entries {
@@ -134,8 +137,8 @@ pub(super) fn put_batch(
         let is_skipped = match params.mode {
             WriteMode::Overwrite => false,
             WriteMode::SkipExisting => exists(),
-            // A deleted key has no value, but its provenance, the list of its signed entries, still
-            // has the deletion.
+            // A deleted or expired key has no value, but its provenance, the list of its signed
+            // entries, is not empty until they are garbage-collected.
             WriteMode::SkipExistingAndDeleted => {
                 exists()
                     || store
@@ -143,6 +146,7 @@ pub(super) fn put_batch(
                         .is_some()
             }
         };
+        // An entry that has already expired could never be read, so it is skipped in every mode.
         let has_expired = entry.expires_at.is_some_and(|expiry| expiry <= now.wall);
         if is_skipped || has_expired {
             report.skipped.push(entry.key);
