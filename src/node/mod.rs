@@ -160,6 +160,7 @@ impl Node {
             Input::Persisted(id) => self.core.handle_persisted(id),
             Input::Flush => self.core.flush(),
             Input::Loaded(key, value) => self.core.handle_loaded(&key, value),
+            // A node that has stopped runs no timers, and does not shut down a second time.
             Input::Timeout | Input::ShutDown if self.requests.has_stopped() => {}
             Input::Timeout => {
                 self.core.handle_timeout();
@@ -167,6 +168,8 @@ impl Node {
             }
             Input::ShutDown => self.close_down(),
             Input::Warning(warning) => self.requests.announce_warning(&mut self.core, warning),
+            // These two inputs are how a monitor records calls of `accept` and `request`. They have
+            // the effect of those calls, but there is no way to return the id.
             Input::Accepted(binding) => _ = self.core.accept(binding)?,
             Input::Request(request) => _ = self.requests.start(&mut self.core, *request),
         }

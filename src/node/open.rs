@@ -114,6 +114,9 @@ impl StoredStart {
     }
 
     /// Returns the community that `options` ask for, and updates the settings accordingly.
+    ///
+    /// `nonce` is used only for a new genesis, where it keeps outsiders from guessing the community
+    /// id.
     fn choose(
         &mut self,
         options: &Options,
@@ -124,6 +127,8 @@ impl StoredStart {
         let chosen = match options.start.clone() {
             Start::Resume => return Ok(self.resume()?.ok_or(RestoreError::NoLedger)?),
             Start::Create { rules, description } => {
+                // A program may pass `Create` at every start. Only the first creates a community,
+                // because each new genesis would have another id.
                 if let Some(stored) = self.resume()? {
                     return Ok(stored);
                 }
@@ -133,6 +138,8 @@ impl StoredStart {
             }
             Start::Genesis(genesis) => ChosenCommunity::Voted(Bootstrap::Genesis(genesis)),
             Start::Join { invitation, reason } => {
+                // Store the inviter's addresses, so that a later start can dial it without the
+                // invitation.
                 for address in invitation.addresses() {
                     self.settings.add_peer(invitation.inviter(), address.into());
                 }
@@ -158,6 +165,7 @@ impl StoredStart {
             return Err(RestoreError::WrongCommunity.into());
         }
 
+        // This must follow the check, which would otherwise compare the new id with itself.
         if let ChosenCommunity::Fixed(community) = chosen {
             self.settings.set_fixed_community(community);
         }
@@ -256,6 +264,8 @@ impl Node {
         // Decide on the community, and merge the options into the stored settings.
         let mut items: StoredState = items.into_iter().collect();
         let mut stored = StoredStart::read(&identity.id(), &items)?;
+        // An empty name means that none was given, and keeps the stored one. The name is set first,
+        // because `choose` puts it into a genesis or a join request.
         if !options.name.is_empty() {
             stored.settings.set_name(options.name.clone());
         }
@@ -297,7 +307,8 @@ impl Node {
             monitors: options.monitors,
         };
 
-        // Nothing can fail from here on. Queue the first actions for the host.
+        // Nothing can fail from here on, so it is safe to write. Queue the first actions for the
+        // host, and store the merged settings, which also replaces damaged ones.
         node.settle();
         node.core.save_settings();
         if stored.are_settings_corrupted {

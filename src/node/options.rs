@@ -119,12 +119,14 @@ impl Options {
         PROTOCOL_VERSION
     }
 
-    /// Refuses a limit that would stop all traffic of its kind.
+    /// Refuses a limit that would stop all traffic of its kind, and an idle timeout that is out of
+    /// range.
     pub(super) fn check_limits(&self) -> Result<(), Error> {
         let limits = &self.limits;
         let calls = &self.command_limits;
         // A token bucket lets nothing through if either its rate or its burst is zero.
         let lower = |rate: Rate| rate.per_second.min(rate.burst) as usize;
+        // A running call reserves storage for the largest result. With less, no call could start.
         let running_call = CommandLimits::RUNNING_CALL_BYTES;
 
         // The name, the configured value and the minimum of each limit.
@@ -133,6 +135,7 @@ impl Options {
             ("handshake_rate", lower(limits.handshake_rate), 1),
             ("link_message_rate", lower(limits.link_message_rate), 1),
             // A single message can cost dozens of tokens, and a debt of four bursts closes a link.
+            // With a tiny burst, one valid message would therefore close it.
             (
                 "link_message_rate.burst",
                 limits.link_message_rate.burst as usize,

@@ -139,12 +139,13 @@ impl Settings {
                 ));
             }
 
-            // The tree may hold twice the quota for each author (E-4.2), so the quota has to cover
-            // half of what is stored.
+            // A replica accepts up to twice the quota from each author, and evicts the oldest
+            // entries beyond that (E-4.2). The quota therefore has to cover half of what is stored.
             let entries = usage.entries.div_ceil(2);
             let bytes = usage.bytes.div_ceil(2);
             let exceeds_quota = entries > self.quota.max_entries || bytes > self.quota.max_bytes;
-            // With a removal cutoff of 0, the owner has asked for all these entries to be void.
+            // With a cutoff of 0, the owner has asked for all these entries to be void, so evicting
+            // them loses nothing.
             let is_void = self.former_members.get(&author) == Some(&Some(UnixMillis(0)));
             if exceeds_quota && !is_void {
                 let message = format!("the quota is too small for the stored entries of {author}");
@@ -237,7 +238,8 @@ impl Settings {
         let mut body = BytesMut::new();
         let mut writer = CborWriter(&mut body);
 
-        // An empty byte string stands for "no fixed community".
+        // Text is written as byte strings of UTF-8. For the community, an empty one stands for
+        // `None`.
         let community = self.fixed_community.as_ref();
         writer.bytes(self.name.as_bytes());
         writer.bytes(community.map_or(&[], |community| community.as_bytes()));
@@ -277,6 +279,7 @@ impl Settings {
             writer.uint(*submission);
         }
 
+        // The wrapper lets `decode` detect damage, and the item of another bot.
         storage::encode_item(local_id, Self::STORAGE_KEY, &body)
     }
 
@@ -300,6 +303,7 @@ impl Settings {
 
         let mut settings = Self {
             name: text(&mut reader)?,
+            // The empty string that stands for `None` fails the conversion to an id.
             fixed_community: reader.bytes()?.try_into().ok().map(CommunityId::from_bytes),
             ..Self::default()
         };
@@ -313,6 +317,7 @@ impl Settings {
         for _ in 0..reader.array()? {
             let id = id(&mut reader)?;
             let cutoff = reader.uint()?;
+            // `u64::MAX` stands for "no removal cutoff".
             let cutoff = (cutoff < u64::MAX).then_some(UnixMillis(cutoff));
             settings.former_members.insert(id, cutoff);
         }
