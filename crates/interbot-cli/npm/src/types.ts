@@ -78,7 +78,7 @@ export interface SyncStatus {
   mismatches: number;
 }
 
-/** The deletions that a bot has to keep until a member has dropped the values that they hide. */
+/** The deletions that a bot has to keep until a member has collected the values that they hide. */
 export interface HeldDeletions {
   /** The author of the hidden values. */
   member: NamedBot;

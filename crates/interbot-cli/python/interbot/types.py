@@ -85,7 +85,9 @@ class SyncStatus:
 
 @dataclass(frozen=True, kw_only=True)
 class HeldDeletions:
-    """The deletions that a bot has to keep until a member has dropped the values that they hide."""
+    """The deletions that a bot has to keep until a member has collected the values that they
+    hide.
+    """
 
     member: NamedBot
     """The author of the hidden values."""
