@@ -1,7 +1,7 @@
 //! Runs the library's conformance check for hosts on the tokio host and the mio example.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use interbot::Options;
 use interbot::prelude::*;
 use interbot::sim::{HostUnderTest, StorageCopier, check_host};
 use interbot_host::Builder;
+use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 
 use crate::examples::mio_host;
@@ -64,12 +65,25 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
+/// Binds a free port without listening on it, so that no other test gets it while its bot is down.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(LOOPBACK.parse().unwrap()).unwrap();
+    socket
+}
+
 #[test]
 #[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn tokio_and_mio_hosts_keep_the_contract_in_both_roles() {
     for mio_slot in [0, 1] {
-        let listeners = [(); 5].map(|()| TcpListener::bind(LOOPBACK).unwrap());
-        let addresses = listeners.map(|listener| listener.local_addr().unwrap());
+        let sockets = [(); 5].map(|()| reserve_port());
+        let addresses = sockets
+            .each_ref()
+            .map(|socket| socket.local_addr().unwrap());
+        // Only Linux lets a bot listen on a port that is still reserved.
+        let _reserved = cfg!(target_os = "linux").then_some(sockets);
+
         let (runtime, dirs) = (Runtime::new().unwrap(), Dirs::new());
         check_host(&mut MixedHosts {
             mio_slot,
