@@ -1013,7 +1013,7 @@ fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) 
 
 #[test]
 fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
-    let seconds = small_or_full(3, 30);
+    let seconds = small_or_full(10, 30);
     assert_eq!(
         sustained_calls(seconds, |_| {}),
         (100 * seconds as usize, 0)

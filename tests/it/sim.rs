@@ -336,7 +336,7 @@ fn selective_forwarding_adversary_drops_posts_it_should_relay() {
 
 #[test]
 fn flooder_is_rate_limited() {
-    const SECONDS: u32 = small_or_full(12, 65);
+    const SECONDS: u32 = small_or_full(22, 65);
     let mut net = Network::new(12);
     net.enable_fast_mode();
     let attack = |index| {
@@ -360,7 +360,8 @@ fn flooder_is_rate_limited() {
     let read = posts.len() as u64 + net.node(bots[0]).stats().broadcast.rate_limited;
     let allowed = u64::from(SECONDS) * 100;
     assert!((allowed - 500..allowed + 800).contains(&read), "{read}");
-    assert!(posts.len() <= 8 * 500, "{}", posts.len());
+    let periods = SECONDS as usize / 10 + 2;
+    assert!(posts.len() <= periods * 500, "{}", posts.len());
 }
 
 #[test]

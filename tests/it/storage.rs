@@ -155,7 +155,7 @@ fn check_pair(writer: usize, keys: u64, values: &[&str]) {
 
 #[test]
 fn online_replica_keeps_up_with_a_bulk_write() {
-    check_pair(0, small_or_full(1_000, 60_000), &["a"]);
+    check_pair(0, small_or_full(4_000, 60_000), &["a"]);
 }
 
 /// Which end initiates a session can depend on the ids, and on the numbers of entries.

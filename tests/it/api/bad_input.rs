@@ -173,10 +173,10 @@ fn extreme_wall_clock_causes_no_panic() {
 fn flood_of_requests_or_subscriptions_is_limited() {
     let sleep = api::Sleep::new(1_000_000);
     let floods = [
-        (Request::from(sleep), 65_536),
         (api::Subscribe::new("").into(), 16_384),
+        (Request::from(sleep), 65_536),
     ];
-    for (request, limit) in floods.into_iter().skip(small_or_full(1, 0)) {
+    for (request, limit) in floods.into_iter().take(small_or_full(1, 2)) {
         let mut hosts = Hosts::founder();
         let first = hosts.send(ANN, request.clone());
         for _ in 1..limit {

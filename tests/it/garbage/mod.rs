@@ -114,7 +114,7 @@ fn offline_learner_does_not_stop_writes() {
 
 #[test]
 fn counter_survives_restarts_while_members_are_away() {
-    const RUNS: i64 = small_or_full(30, 300);
+    const RUNS: i64 = small_or_full(60, 300);
     Sim::run(1, async |sim| {
         let (mut ann, [bob, cleo]) = community(&sim, Rules::default(), ["bob", "cleo"]).await;
         sim.stop(&cleo).await;

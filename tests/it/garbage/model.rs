@@ -354,7 +354,9 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn random_schedules_keep_the_promises() {
-    check_seeds(small_or_full(1, 0)..small_or_full(2, 4));
+    // Seed 0 makes no writes.
+    let (first, end) = small_or_full((1, 2), (0, 4));
+    check_seeds(first..end);
 }
 
 #[test]

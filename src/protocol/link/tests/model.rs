@@ -536,13 +536,8 @@ fn handshake_model_check_detects_injected_faults() {
             "Bob opens a link with Ann only on frames that she sent in this session",
         ),
     ] {
-        let checker = LinkModel::new(
-            fault,
-            false,
-            small_or_full(0, 1),
-            small_or_full(2, ACTORS.len()),
-        )
-        .check();
+        let (max_closed, max_active) = small_or_full((0, 2), (1, ACTORS.len()));
+        let checker = LinkModel::new(fault, false, max_closed, max_active).check();
         assert!(
             checker.discovery(violated).is_some(),
             "{fault:?} was not detected"

@@ -55,8 +55,8 @@ fn add_tarpit(community: &mut Community) -> String {
 #[test]
 fn voters_commit_while_posts_overflow_their_slow_links() {
     // The first message in each direction waits for about 200 KiB of the flood.
-    let cases = [(10_000, 2 * MINUTE), (30_000, 30 * SECOND)];
-    for (bytes_per_second, limit) in cases.into_iter().skip(small_or_full(1, 0)) {
+    let cases = [(30_000, 30 * SECOND), (10_000, 2 * MINUTE)];
+    for (bytes_per_second, limit) in cases.into_iter().take(small_or_full(1, 2)) {
         commit_during_flood(bytes_per_second, limit);
     }
 }

@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
-use interbot_testkit::small_or_full;
 use rustix::fs::{OFlags, fcntl_getfl};
 use serde_json::{Value, json};
 
@@ -58,7 +57,7 @@ fn closed_connection_releases_only_its_own_commands_and_claims() {
 
 #[test]
 fn client_that_never_reads_lags_without_delaying_others() {
-    const WRITES: u64 = small_or_full(340, 400);
+    const WRITES: u64 = 400;
     let bot = TestBot::create("ann");
     let (mut stalled, mut writer) = (Connection::open(&bot), Connection::open(&bot));
     stalled.call(1, "watch", json!({ "namespace": "n" }));

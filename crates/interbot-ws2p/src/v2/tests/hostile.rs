@@ -1,7 +1,5 @@
 //! Downgrades, forgeries, malformed input and floods on version 2 links.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 use crate::v2::message::Encoding;
 use crate::v2::pkstl::{Pkstl, PkstlError, PkstlOutput};
@@ -194,7 +192,7 @@ fn message_sender_must_match_authenticated_peer_of_encrypted_session() {
 
 #[test]
 fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
-    let [a, b] = ["a", "b"].map(|branch| chain(small_or_full(251, 300), branch));
+    let [a, b] = ["a", "b"].map(|branch| chain(300, branch));
     let last = a.stamp(249).unwrap();
     let blocks = |store: &MemoryChain, range: core::ops::Range<usize>| store.0[range].to_vec();
     let swapped = [

@@ -433,7 +433,7 @@ fn flood_of_entries_whose_blobs_never_come_is_bounded_and_expires() {
     withhold_blobs(&mut sim, 2);
     let link = LinkId(sim.link(1, 2).0);
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
-    for key in 0..small_or_full(8_200, 9_000_u32) {
+    for key in 0..9_000_u32 {
         let value = Value::Blob {
             length: 60_000,
             hash: ValueHash(*blake3::hash(&key.to_be_bytes()).as_bytes()),

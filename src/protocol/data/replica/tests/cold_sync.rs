@@ -94,7 +94,7 @@ fn cold_sync_lasting_minutes_is_not_duplicated_by_responder() {
 /// directions.
 #[test]
 fn sync_of_more_blobs_than_may_wait_drops_nothing() {
-    const COUNT: usize = small_or_full(6_000, 8_500);
+    const COUNT: usize = 8_500;
     let mut sim = populated(3, COUNT, 1_025);
     sim.bandwidth = 2_000_000;
     // Bot 1 downloads the entries. Bot 2 never initiates a session, so they are uploaded to it.

@@ -114,11 +114,14 @@ fn sync_session_with_byzantine_responder_terminates() {
         }
         _ => response,
     };
-    let mut outcomes = vec![run_against(too_many(u32::MAX)), run_against(wrong_hash)];
-    // These attacks prolong a session by thousands of requests.
+    let mut outcomes = vec![
+        run_against(too_many(u32::MAX)),
+        run_against(wrong_hash),
+        run_against(too_many(0)),
+    ];
+    // Like the last one, these attacks prolong a session by thousands of requests.
     if small_or_full(false, true) {
         outcomes.extend([
-            run_against(too_many(0)),
             run_against(estimator(0)),
             run_against(estimator(0xff)),
             run_against(hidden),

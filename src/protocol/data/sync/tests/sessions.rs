@@ -153,7 +153,8 @@ fn next_sync_session_completes_an_interrupted_one() {
             break;
         }
         // Interrupt seven times as often during the first 30 messages as later.
-        messages += small_or_full(10, 1) * if messages < 30 { 1 } else { 7 };
+        let stride = if messages < 30 { 1 } else { 7 };
+        messages += stride * small_or_full(10, 1);
     }
     assert!(messages > 30);
 }
