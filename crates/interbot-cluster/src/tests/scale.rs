@@ -3,7 +3,8 @@
 //! To print the measurements, run:
 //!
 //! ```sh
-//! cargo test -p interbot-cluster --lib -- --include-ignored --nocapture tests::scale
+//! cargo test --release -p interbot-cluster --features interbot-testkit/full --lib -- \
+//!     --include-ignored --nocapture tests::scale
 //! ```
 
 use alloc::vec::Vec;
