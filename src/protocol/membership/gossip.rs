@@ -377,7 +377,6 @@ pub(super) fn schedule_requests<'a>(
     inventory: &Inventory,
 ) -> Option<Instant> {
     let mut links: Vec<&mut GossipLink> = links.collect();
-    // Skip the work below unless some link has queued offers and no request in flight.
     let can_request = links
         .iter()
         .any(|link| link.want.is_none() && link.queued().next().is_some());

@@ -36,6 +36,9 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(300);
 const FULL_LIST_RETRY_DELAY: Duration = Duration::from_secs(1_800);
 /// More changes than this are summarised in one line.
 const MAX_ITEMISED: usize = 3;
+/// The maximum length of one listed change in bytes. It fits in one line of chat output. A longer
+/// one would be wrapped, and could push the others beyond the limit on an announcement's lines.
+const MAX_ITEM_LEN: usize = 340;
 
 impl Chat {
     /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.
@@ -249,7 +252,6 @@ impl Chat {
             // After a change of the settings there are no bans until the next reload.
             let Some(bans) = bans else { continue };
 
-            // Each channel hears only of the bans that apply in it.
             let mut has_announced = false;
             for channel in channels {
                 let [old, new] = [&announced, &bans].map(|bans| {
@@ -362,9 +364,7 @@ fn describe_changes(
         ended.push(format!("The shared ban of {} has ended.", ban.subject()));
     }
 
-    // A few changes get a line each. More would flood the channel, so they are only counted. A line
-    // is cut to 340 bytes, which `text::wrap` does not break, so that a long one cannot push out
-    // the others.
+    // A few changes get a line each. More would flood the channel, so they are only counted.
     match added.len() + changed.len() + ended.len() {
         0 => None,
         1..=MAX_ITEMISED => {
@@ -372,7 +372,7 @@ fn describe_changes(
             Some(
                 lines
                     .iter()
-                    .map(|line| text::excerpt(line, 340))
+                    .map(|line| text::excerpt(line, MAX_ITEM_LEN))
                     .collect::<Vec<_>>()
                     .join("\n"),
             )

@@ -406,7 +406,6 @@ impl Chat {
             ),
         };
 
-        // Each line names the member that it comes from.
         let origin = format!(" (via {})", label(&provider.member));
         let lines = text::wrap_with_room(&result, MAX_RESULT_LINES, origin.len());
         let lines: Vec<_> = lines.iter().map(|line| format!("{line}{origin}")).collect();

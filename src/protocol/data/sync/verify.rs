@@ -122,7 +122,8 @@ impl Initiator {
     }
 
     /// Schedules a Merkle subtree to be requested again, because it has more differences than the
-    /// last request could resolve.
+    /// last request could resolve. `request_subtree` later chooses the request: a list if
+    /// `remote_count` is small enough, otherwise a sketch for `diff_estimate`, or else a split.
     ///
     /// `shape` is that request's sketch, or `None` if it asked for a list. The counts are the
     /// numbers of entries that the two sides have in the subtree.
@@ -133,8 +134,8 @@ impl Initiator {
         remote_count: u32,
         local_count: u32,
     ) {
-        // If a large difference was expected from the start, the subtrees have already been
-        // requested.
+        // A session that expects a large difference splits the whole tree at its start, and
+        // requests the parts together with the root. The root then needs no retry.
         if task.prefix == Prefix::ALL && self.has_other_requests() {
             return;
         }
@@ -150,9 +151,10 @@ impl Initiator {
             return;
         }
 
-        // At least as many entries differ as the gap between the counts. If that is 80 % of the
-        // estimate or more, it is the better estimate. Otherwise add a margin of a sixteenth,
-        // because the estimate may be too low and a failed sketch costs a round trip.
+        // At least as many entries differ as the gap between the counts. If the gap is 80 % of the
+        // estimate or more, one side probably just lacks entries, and the gap is then exact.
+        // Otherwise the estimate is statistical and may be too low. Add a margin of a sixteenth,
+        // because a failed sketch costs a round trip.
         let count_gap = remote_count.abs_diff(local_count);
         let gap_explains_estimate = task.diff_estimate - task.diff_estimate / 5 <= count_gap;
         let likely = if gap_explains_estimate {
