@@ -177,16 +177,20 @@ impl Range {
     /// Returns `true` if the lower-case `pattern` can match the text of an IPv6 address in this
     /// range.
     ///
-    /// A single address is tried only in its canonical spelling (RFC 5952). A wider range has too
-    /// many addresses to try, and `::` can stand for different groups in each. So only the groups
-    /// before the pattern's first wildcard or `::` are compared, which errs towards `true`.
+    /// A single address is tried in the two spellings that servers use: the canonical one (RFC
+    /// 5952), and that with all eight groups. A wider range has too many addresses to try, and `::`
+    /// can stand for different groups in each. So only the groups before the pattern's first
+    /// wildcard or `::` are compared, which errs towards `true`.
     ///
     /// That is the safe side for a ban: a bot refuses one that may match an owner or itself.
     /// `Mask::matches`, which recognises owners, never compares a range with a pattern.
     fn intersects_ipv6_pattern(self, pattern: &str) -> bool {
         if self.prefix == 128 {
-            let address = Ipv6Addr::from_bits(self.address).to_string();
-            return glob::intersects(pattern, &address, CaseMapping::Ascii);
+            let address = Ipv6Addr::from_bits(self.address);
+            let groups = address.segments().map(|group| format!("{group:x}"));
+            return [address.to_string(), groups.join(":")]
+                .iter()
+                .any(|spelling| glob::intersects(pattern, spelling, CaseMapping::Ascii));
         }
 
         // A pattern with any other character, such as a host name's dot, cannot match an address.
@@ -272,6 +276,8 @@ mod tests {
             ("192.0.2.0/24", "*.example", false),
             ("2001:db8::/32", "2001:DB8:0:0::1", true),
             ("2001:db8:0:0:0:0:0:1", "*::1", true),
+            ("2001:db8::1", "2001:db8:0:0:*", true),
+            ("2001:db8::1", "2001:db8:0:1:*", false),
             ("2001:db8::/32", "2001:db8:5:*", true),
             ("2001:db8::/32", "2001:db9:*", false),
             ("2001:db8::/32", "192.0.2.*", false),
