@@ -485,13 +485,18 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
     // Only the invitation goes to standard output, so that a script can capture it.
     let output = session.output;
     output.print(&created, || created.invitation.clone())?;
-    output.note(&format!(
-        "Send this privately. It admits one bot until {}, with `interbot join -`.",
-        time(created.expires_at)
-    ));
+    let expiry = time(created.expires_at);
     // An invitation to rejoin is for a bot that is a member already. It only leads that bot back to
     // the community, and cannot be revoked.
-    if role != InvitedRole::Rejoin {
+    if role == InvitedRole::Rejoin {
+        output.note(&format!(
+            "Until {expiry}, a member that still has its key can return with this and \
+             `interbot join -`. It admits no new member."
+        ));
+    } else {
+        output.note(&format!(
+            "Send this privately. It admits one bot until {expiry}, with `interbot join -`."
+        ));
         output.note(&format!(
             "To take it back, run `interbot revoke {}`.",
             created.id

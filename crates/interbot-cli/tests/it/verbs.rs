@@ -145,6 +145,17 @@ fn invitation_with_only_private_addresses_comes_with_a_warning_that_shows_them()
 }
 
 #[test]
+fn invitation_to_rejoin_says_that_it_admits_no_new_member() {
+    let hub = TestBot::create("hub");
+    hub.run("ready --timeout 90s");
+    let mut invite = hub.spawn("invite --role rejoin");
+    assert_eq!(invite.wait(), Some(0));
+    let notes = invite.stderr();
+    assert!(notes.contains("It admits no new member."), "{notes}");
+    assert!(!notes.contains("It admits one bot"), "{notes}");
+}
+
+#[test]
 fn bot_that_only_dials_can_be_given_a_new_address() {
     let (mut hub, mut leaf) = (TestBot::create("hub"), TestBot::new());
     leaf.start(&format!(
