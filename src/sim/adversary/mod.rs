@@ -635,10 +635,9 @@ impl Adversary {
         if let Some(messages) = forwarded {
             return self.send_all(now, messages);
         }
-        let is_censored = self.attack.withholds(id.author.as_bytes()[0]);
         // A silent adversary sends nothing. A slowloris sends one byte per second, so relayed posts
         // would only pile up in `withheld`.
-        if is_censored || matches!(self.attack, Attack::Silent | Attack::SlowLoris) {
+        if matches!(self.attack, Attack::Silent | Attack::SlowLoris) {
             return;
         }
         let links: Vec<LinkId> = self
