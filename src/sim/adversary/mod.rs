@@ -441,8 +441,9 @@ impl Adversary {
             match state.link.step(local_now, &mut bytes) {
                 LinkStep::NeedMore => break,
                 LinkStep::ConnectReceived => {
-                    if state.link.send_connect_ack().is_err() || state.link.is_closed() {
-                        return self.close_link(now, id, CloseReason::Disconnected);
+                    _ = state.link.send_connect_ack();
+                    if let Some(reason) = state.link.close_reason() {
+                        return self.close_link(now, id, reason);
                     }
                 }
                 LinkStep::PeerAuthenticated => {
