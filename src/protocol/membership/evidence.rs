@@ -13,7 +13,8 @@ use crate::wire::struct_codec;
 /// Two conflicting consensus messages that one voter signed at the same height.
 ///
 /// Evidence has no automatic consequences. The voter's key may have been stolen, may run on two
-/// computers, or may have been restored from a backup, and the owners decide what to do.
+/// computers, or may have been restored from a backup. If the ledger has forked, even an honest
+/// voter can have signed both blocks, in different rounds. The owners decide what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
     voter: BotId,
