@@ -1,6 +1,5 @@
 //! The reorder buffer, which releases each author's posts in order (P-7). Every post that a cursor
-//! passes without delivering it is reported in a gap (P-19). The field `gaps` is about an earlier
-//! stage: it holds the authors whose missing posts are still awaited.
+//! passes without delivering it is reported in a gap (P-19).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -117,7 +116,7 @@ struct ReceivedPost {
 }
 
 /// State of an author that has out-of-order posts in the reorder buffer.
-struct AuthorGap {
+struct AuthorWait {
     /// When the wait for an author's missing posts last made progress: either when the wait began,
     /// or when one of the missing posts arrived.
     progress_at: Instant,
@@ -136,7 +135,7 @@ pub struct ReorderBuffer {
     pub(super) cursors: DeliveryCursors,
     /// Posts that are waiting for an earlier post of the same author.
     out_of_order: BTreeMap<PostId, ReceivedPost>,
-    gaps: BTreeMap<BotId, AuthorGap>,
+    waits: BTreeMap<BotId, AuthorWait>,
     out_of_order_usage: Usage,
     reported: BTreeMap<BotId, ReportedPost>,
     /// A time at or before the earliest deadline in `reported`, or `None` if that is empty.
@@ -160,7 +159,7 @@ impl ReorderBuffer {
         Self {
             cursors,
             out_of_order: BTreeMap::new(),
-            gaps: BTreeMap::new(),
+            waits: BTreeMap::new(),
             out_of_order_usage: Usage::default(),
             reported: BTreeMap::new(),
             reported_due_at: None,
@@ -223,29 +222,29 @@ impl ReorderBuffer {
         };
 
         // The usual case: the post is the next of its author, and none is waiting.
-        if !self.gaps.contains_key(&author) && self.missing_before(&received.post) == 0 {
+        if !self.waits.contains_key(&author) && self.missing_before(&received.post) == 0 {
             return self.mark_ready(received);
         }
 
         // A post that precedes a buffered one is among those awaited. Its arrival is progress, and
         // restarts the reorder timeout. Any other post has the greatest id so far, and its arrival
         // starts its own `MAX_REORDER_WAIT`.
-        let fills_gap = self
+        let was_awaited = self
             .buffered_ids(&author)
             .next_back()
             .is_some_and(|last| id < *last);
-        let gap = self.gaps.entry(author).or_insert(AuthorGap {
+        let wait = self.waits.entry(author).or_insert(AuthorWait {
             progress_at: now,
             arrivals: VecDeque::new(),
             buffered: Usage::default(),
         });
-        if fills_gap {
-            gap.progress_at = now;
+        if was_awaited {
+            wait.progress_at = now;
         } else {
-            gap.arrivals.push_back((id, now));
+            wait.arrivals.push_back((id, now));
         }
 
-        gap.buffered.add(received.post.body().len());
+        wait.buffered.add(received.post.body().len());
         self.out_of_order_usage.add(received.post.body().len());
         self.out_of_order.insert(id, received);
         self.release(now, author);
@@ -255,7 +254,7 @@ impl ReorderBuffer {
     /// are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.wake_at().is_some_and(|at| at <= now) {
-            let authors: Vec<BotId> = self.gaps.keys().copied().collect();
+            let authors: Vec<BotId> = self.waits.keys().copied().collect();
             for author in authors {
                 self.release(now, author);
             }
@@ -276,7 +275,7 @@ impl ReorderBuffer {
 
             if reported.deadline <= now {
                 let cursor = self.cursors.get(&author);
-                let is_arriving = cursor != reported.cursor || self.gaps.contains_key(&author);
+                let is_arriving = cursor != reported.cursor || self.waits.contains_key(&author);
                 if !is_arriving {
                     self.cursors.advance(reported.id);
                     self.push_gap(author, count);
@@ -296,9 +295,9 @@ impl ReorderBuffer {
     /// Returns when the next reorder timeout expires, or `None` if no post is awaited.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.gaps
+        self.waits
             .iter()
-            .filter_map(|(author, gap)| self.deadline(self.buffered_ids(author).next()?, gap))
+            .filter_map(|(author, wait)| self.deadline(self.buffered_ids(author).next()?, wait))
             .chain(self.reported_due_at)
             .min()
     }
@@ -378,25 +377,25 @@ impl ReorderBuffer {
 
     /// Returns when to stop waiting for the posts that precede `first`, an author's earliest post
     /// in the reorder buffer.
-    fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
+    fn deadline(&self, first: &PostId, wait: &AuthorWait) -> Option<Instant> {
         let received_at = self.out_of_order.get(first)?.received_at;
-        let (_, oldest_at) = *gap.arrivals.front()?;
-        let stalled_at = received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT;
+        let (_, oldest_at) = *wait.arrivals.front()?;
+        let stalled_at = received_at.max(wait.progress_at) + Self::REORDER_TIMEOUT;
         Some(stalled_at.min(oldest_at + MAX_REORDER_WAIT))
     }
 
     /// Moves the out-of-order posts of `author` to the delivery queue until it reaches one that
     /// must still wait for earlier posts. A timeout or a full buffer ends that wait.
     fn release(&mut self, now: Instant, author: BotId) {
-        while let Some(gap) = self.gaps.get(&author) {
+        while let Some(wait) = self.waits.get(&author) {
             let Some(first) = self.buffered_ids(&author).next().copied() else {
-                self.gaps.remove(&author);
+                self.waits.remove(&author);
                 return;
             };
 
             // Waiting must not use unbounded memory. Above a limit, the post is released although
             // its predecessors may still arrive.
-            let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
+            let is_full = wait.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
                 || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
             let lacks_predecessors = self
                 .out_of_order
@@ -404,7 +403,7 @@ impl ReorderBuffer {
                 .is_some_and(|received| self.missing_before(&received.post) > 0);
             let is_waiting = lacks_predecessors
                 && self
-                    .deadline(&first, gap)
+                    .deadline(&first, wait)
                     .is_some_and(|deadline| now < deadline);
             if is_waiting && !is_full {
                 return;
@@ -415,11 +414,11 @@ impl ReorderBuffer {
                 return;
             };
             self.out_of_order_usage.remove(received.post.body().len());
-            if let Some(gap) = self.gaps.get_mut(&author) {
-                gap.buffered.remove(received.post.body().len());
+            if let Some(wait) = self.waits.get_mut(&author) {
+                wait.buffered.remove(received.post.body().len());
                 // `MAX_REORDER_WAIT` must now count from the arrival of a post that still waits.
-                if gap.arrivals.front().is_some_and(|(id, _)| *id == first) {
-                    gap.arrivals.pop_front();
+                if wait.arrivals.front().is_some_and(|(id, _)| *id == first) {
+                    wait.arrivals.pop_front();
                 }
             }
             self.mark_ready(received);
