@@ -1,7 +1,7 @@
 //! The initiator of a Merkle-tree sync session, which decides which subtrees to request from the
 //! responder and how (D-8 to D-15).
 //!
-//! A session consists of *rounds*. Each starts by comparing the whole trees, and ends when all
+//! A session consists of *passes*. Each starts by comparing the whole trees, and ends when all
 //! subtrees that this leads to are reconciled. A subtree is requested either with a *sketch*, from
 //! which the responder finds the differences, or as a *list* of all its entries.
 
@@ -69,7 +69,7 @@ const MAX_OUTSTANDING_REQUESTS: usize = 64;
 pub(super) const MAX_REQUESTS: u32 = 1 << 17;
 /// Maximum number of times that a sync session compares the whole Merkle tree again before it gives
 /// up and reports divergence.
-const MAX_ROUNDS: u8 = 8;
+const MAX_REPEATED_PASSES: u8 = 8;
 /// Maximum number of entries in a Merkle subtree for which the initiator requests all of them
 /// instead of sending an IBLT sketch.
 pub(super) const MAX_LIST_LEN: u32 = 80;
@@ -95,8 +95,8 @@ pub(crate) struct Initiator {
     pub(super) remote_hash: Option<SubtreeHash>,
     /// The remote and local Merkle tree hashes after the previous pass over the tree, to detect a
     /// lack of progress.
-    previous_round: Option<(Option<SubtreeHash>, SubtreeHash)>,
-    rounds: u8,
+    previous_pass: Option<(Option<SubtreeHash>, SubtreeHash)>,
+    repeated_passes: u8,
     requests_sent: u32,
     done: u64,
     /// Total length in bytes of the `done` entries that the session has delivered.
@@ -271,26 +271,26 @@ impl Initiator {
             return Vec::new();
         }
 
-        // The round is over. Changes that failed verification one subtree at a time may add up to
+        // The pass is over. Changes that failed verification one subtree at a time may add up to
         // the responder's whole tree by now.
         let received = self.verify_staged(store, out);
         self.unmerged
             .extend(received.iter().map(|received| received.entry));
 
         let hash = self.local_hash(store, &Prefix::ALL);
-        let is_stuck = self.previous_round == Some((self.remote_hash, hash));
+        let is_stuck = self.previous_pass == Some((self.remote_hash, hash));
         if self.staged.is_empty() && self.remote_hash == Some(hash) {
             // D-13: only equal hashes of the whole trees prove convergence.
             self.finish(SyncOutcome::Converged);
-        } else if is_stuck || self.rounds == MAX_ROUNDS {
-            // If a whole round has changed neither tree, one side rejects entries. If the rounds
+        } else if is_stuck || self.repeated_passes == MAX_REPEATED_PASSES {
+            // If a whole pass has changed neither tree, one side rejects entries. If the passes
             // are used up, the trees change faster than the session can follow.
             self.finish(SyncOutcome::Diverged);
         } else {
             // D-12: compare the whole tree again to confirm the uploads. No difference should
             // remain, so the estimate is 0.
-            self.previous_round = Some((self.remote_hash, hash));
-            self.rounds += 1;
+            self.previous_pass = Some((self.remote_hash, hash));
+            self.repeated_passes += 1;
             self.request_root(store, 0, out);
         }
         received
@@ -391,9 +391,10 @@ impl Initiator {
         let local_count = self.local_hash(store, &task.prefix).count();
         let larger_count = task.remote_count.max(local_count);
 
-        // A collision has hidden entries from an earlier sketch of this subtree. A list has no
-        // collisions. If it would be too long, send a single cell (an estimate of 1) for each of
-        // the 32 subtrees five levels down, where the entries probably no longer collide.
+        // An earlier sketch of this subtree has missed a difference, because entries cancelled each
+        // other in its cells. A list cannot miss one. If it would be too long, send a single cell
+        // (an estimate of 1) for each of the 32 subtrees five levels down, where the entries
+        // probably no longer collide.
         if task.sketch_unreliable {
             if larger_count > MAX_LIST_LEN {
                 self.split(&task, 5, 1);

@@ -317,7 +317,7 @@ impl Initiator {
             self.finish(SyncOutcome::Aborted);
         } else if has_changed {
             // The local subtree has changed since the request, so the delta no longer fits it.
-            // Retry, unless it is the whole tree, which the next round compares anyway.
+            // Retry, unless it is the whole tree, which the next pass compares anyway.
             if task.prefix != Prefix::ALL {
                 self.tasks.push(task);
             }
