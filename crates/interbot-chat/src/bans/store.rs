@@ -1,7 +1,7 @@
 //! Stores endorsements of bans in a per-author namespace.
 //!
 //! The key is a hash of the canonical mask and the scope, so members agree on a ban whatever their
-//! spelling, reason and duration. Readers validate every entry.
+//! spelling, reason and duration. Every entry is validated when it is read.
 //!
 //! A record *mirrors* a network's ban list if `share` has copied it from the bot's own list there.
 //! Later calls keep such records in step with that list, and leave all others alone.
@@ -125,7 +125,7 @@ pub(crate) fn imported_entry(
                 .decode()
                 .map_err(|error| error.context("the value is neither a reason nor a ban"))?;
 
-            // Readers ignore a record that is stored under the wrong id. A member could plant one
+            // Bots ignore a record that is stored under the wrong id. A member could plant one
             // unnoticed, and importing an export would then make this bot endorse it.
             let record = record
                 .validated(key)
