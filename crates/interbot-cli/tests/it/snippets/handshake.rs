@@ -26,7 +26,7 @@ fn main() -> Result<(), UsageError> {
     deliver(&mut ann, &mut bob)?; // Ann starts the key exchange.
     deliver(&mut bob, &mut ann)?; // Bob proves his identity.
     deliver(&mut ann, &mut bob)?; // Ann proves hers, and sends an encrypted string.
-    bob.admit(NOW, &mut ChallengeCache::new())?;
+    bob.admit(NOW, &mut ChallengeCache::new())?; // Bob checks that it is no replay.
     deliver(&mut bob, &mut ann)?; // Bob returns the string reversed.
 
     let peer = ann.peer().expect("the link is open");
