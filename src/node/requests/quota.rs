@@ -40,15 +40,15 @@ fn diagnose(core: &Core) -> (String, String) {
     };
 
     // The quota counts this bot's values, and its *held* deletions: those that must stay because
-    // they hide a value of another member, which would otherwise reappear (E-4.1).
+    // they hide a live entry of another member, which would otherwise reappear (E-4.1).
     let held = held_usage(core);
     let deletions: u64 = held.iter().map(|(_, usage)| usage.entries).sum();
     let values = core.store().counted_usage().entries - deletions;
     let mut cause = format!("this bot has {values} values");
     let mut advice = format!("delete values that this bot wrote, let them expire, or {raise}");
 
-    // Those deletions free the quota only when the other member drops its values, so the owner
-    // needs to know who that is. The member with the largest share comes first.
+    // Those deletions free the quota only when the other member collects its live entries, so the
+    // owner needs to know who that is. The member with the largest share comes first.
     let Some(&(id, usage)) = held.first() else {
         return (cause, advice);
     };
@@ -58,8 +58,8 @@ fn diagnose(core: &Core) -> (String, String) {
         usage.entries
     );
 
-    // If deletions are at least half of the problem, the remedy depends on that member. It drops
-    // the values in its garbage collection, which it does only as a running member.
+    // If deletions are at least half of the problem, the remedy depends on that member. It collects
+    // garbage only as a running member.
     if deletions >= values {
         advice = if !core.machines().members().contains(&id) {
             format!("{member} has left and will never do that, so {raise}")

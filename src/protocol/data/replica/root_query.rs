@@ -17,7 +17,7 @@ const IS_SYNCHRONISED: u8 = 1;
 const HAS_ROOT: u8 = 2;
 const HAS_NEWER_ENTRIES: u8 = 4;
 
-/// What a replica announces about itself to other members: its Merkle root over the writes up to a
+/// What a replica announces about itself to other members: its Merkle root over the writes up to an
 /// as-of date, its entry count and its synchronisation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootSummary {

@@ -80,7 +80,7 @@ fn local_writes_respect_quota_over_all_namespaces() {
 }
 
 #[test]
-fn deletion_counts_until_the_value_that_it_hides_is_dropped() {
+fn deletion_counts_until_the_live_entry_that_it_hides_is_collected() {
     let mut store = store(1);
     set_quota(&mut store, Quota::new(1, 1 << 20));
     let values = ["a", "b"].map(|key| signed_at(2, T0, TOPICS, key, &some_inline("x")));
