@@ -120,7 +120,6 @@ impl Core {
             });
         }
 
-        // Give every part the member list, and give HEAD gossip this bot's bot info.
         core.propagate_members();
         core.publish_info();
         Ok(core)

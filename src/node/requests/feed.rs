@@ -298,8 +298,7 @@ impl RequestContext<'_> {
         let members = core.members();
 
         // A bot that catches up on the ledger also gets the events of proposals that have been
-        // closed since. Those are not announced as open. The `None` is the decision, which an open
-        // proposal lacks.
+        // closed since. Those are not announced as open.
         let if_open = |number| {
             let proposal = ledger.state().proposal(number)?;
             Some(Box::new(proposals::describe(core, ledger, proposal, None)))

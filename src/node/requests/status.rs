@@ -80,7 +80,6 @@ pub(super) fn status(
     upgrade: &UpgradeNotice,
     started_at: Instant,
 ) -> api::Status {
-    // `None` asks for the replica's current state.
     let data = sync_status(cx.core, None);
     let machines = cx.core.machines();
     let members = cx.core.members();
@@ -127,7 +126,6 @@ pub(super) fn status(
         clock_warning: clock_offset_s
             .filter(|offset| Heads::is_skewed(*offset))
             .map(|offset| Notice::ClockAhead(offset).to_string()),
-        // The time since the latest sign that another process uses this bot's key.
         duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),
         version: env!("CARGO_PKG_VERSION").into(),

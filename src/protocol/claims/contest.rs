@@ -149,9 +149,7 @@ impl Claims {
         let Some(contest) = self.contests.get(&task) else {
             return;
         };
-        // Nobody wants the task any more, or this bot is no longer a member. In the latter case, a
-        // claim that holds the task is lost to nobody in particular, and the waiting ones are
-        // aborted.
+        // Nobody wants the task any more, or this bot is no longer a member.
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
             return self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
         }

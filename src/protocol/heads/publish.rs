@@ -225,7 +225,7 @@ impl Heads {
         self.local.version.seq = self.local.version.seq.saturating_add(1);
 
         // Schedule the next refresh after 90 % to 110 % of the interval, so that bots which started
-        // together drift apart. The random part spans 20 %, which is a fifth of the interval.
+        // together drift apart.
         let jitter_range = u64::try_from(REFRESH_INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
         self.local.publish_at =
             now + REFRESH_INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(jitter_range));
@@ -328,7 +328,6 @@ impl Heads {
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();
-        // Each relay rounds the age down, so a HEAD can be older than it seems.
         let predates_this_run = u64::from(age) + AGE_ERROR_SECS >= uptime_secs;
 
         if predates_this_run {

@@ -5,8 +5,7 @@
 //! consumes its state, so a handshake cannot continue after an error. Variable names such as `th2`
 //! and `ee` are those of sections 5 and 6 of the [specification](crate::manual::protocol).
 //!
-//! The *verdict* is the server's last message: OK admits the client, and KO refuses it. The
-//! *channel binding* ties the handshake to the TLS session below it, if there is one (L-11). A
+//! The *channel binding* ties the handshake to the TLS session below it, if there is one (L-11). A
 //! *proof* is one side's id, parameters and signature, which are sent encrypted.
 //!
 //! The *prologue* is the start of the transcript, which both sides compute and neither sends.
@@ -249,8 +248,7 @@ impl WaitConnectAck {
         let th3 = extend_transcript(&th2, &proof.id, params_bytes, &proof.signature);
 
         // Only now is it safe to reveal the client's identity, in ACK. Its signature covers the
-        // server's identity through `th3`. Unlike CONNECT+ACK, ACK has no cleartext fields, hence
-        // `&[]`.
+        // server's identity through `th3`.
         let payload = client_signature_payload(&th3, config.id.as_bytes(), &config.params_bytes);
         let signature = config.signer.sign(&payload);
         let th4 = extend_transcript(&th3, config.id.as_bytes(), &config.params_bytes, &signature);

@@ -130,8 +130,7 @@ impl SignedJoinRequest {
             ..
         } = &self.request;
 
-        // M-53: any member but a reader can sponsor. A sponsor that is a reader gets the same error
-        // as one that is no member.
+        // M-53: any member but a reader can sponsor.
         let may_sponsor = state
             .role(sponsor)
             .is_some_and(|role| role != MemberRole::Reader);

@@ -111,7 +111,6 @@ impl Observer {
         } = &mut self.timers;
 
         // Each proposal in the state has a timer, including void ones, whose periods must end too.
-        // A timer is the online time at which it started.
         opened.retain(|number, _| state.proposals.contains_key(number));
         self.reminded
             .retain(|number| state.proposals.contains_key(number));
@@ -128,8 +127,7 @@ impl Observer {
             });
         }
 
-        // M-39.3: online time runs only while a quorum of voters is reachable. `advance` counts it
-        // from `counted_until`, and `None` stops it.
+        // M-39.3: online time runs only while a quorum of voters is reachable.
         let voters = state
             .voters()
             .iter()

@@ -160,7 +160,6 @@ impl Rules {
     ///
     /// Returns an error that names the first field that is not.
     pub fn validate(&self) -> Result<(), InvalidRules> {
-        // Versions are numbered from 1.
         if self.protocol_version == 0 {
             return Err(InvalidRules::ZeroProtocolVersion);
         }

@@ -406,7 +406,6 @@ impl Membership {
 
         // The peer has claimed a higher tip, so an empty response means that the anchor is not in
         // the part of its ledger that this bot may read. Search for the first difference (M-45).
-        // Only the genesis, at height 0, is known to be shared.
         if blocks.is_empty() {
             peer.sync.ancestry = Ancestry::Searching {
                 common: 0,

@@ -240,8 +240,7 @@ impl Overlay {
         }
 
         // N-5: members whose latest dial has failed may be across a partition. The bridge keeps
-        // trying them, so that the two sides merge soon after it heals. It considers only those
-        // that have no link or dial, are in a pool, and are not targets already.
+        // trying them, so that the two sides merge soon after it heals.
         let unreachable = backoffs
             .iter()
             .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))

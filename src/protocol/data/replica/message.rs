@@ -124,7 +124,6 @@ impl DataMessage {
 
     /// Appends the message's canonical encoding to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
-        // A message is a CBOR array of its kind and its fields. The length includes the kind.
         let mut w = CborWriter(out);
         match self {
             Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.encoded()),
@@ -149,7 +148,6 @@ impl DataMessage {
                 w.array(2).uint(BLOB_REQUEST).bytes(&hashes)
             }
             Self::Blobs(fragments) => {
-                // The three fields of each fragment are items of the message's own array.
                 w.array(1 + 3 * fragments.len() as u64).uint(BLOBS);
                 for fragment in fragments {
                     w.bytes(&fragment.hash.0)

@@ -341,7 +341,7 @@ impl Replica {
         self.store.set_policy(now.wall, policy);
 
         if has_new_quota && let Some(quota) = self.quota_message() {
-            // Neighbours warn their owners of a differing quota. `None` excludes no link.
+            // Neighbours warn their owners of a differing quota.
             self.queues.send_to_all(&quota, None);
         }
         // Neighbours may hold entries that are valid under the new policy, but that this bot has
@@ -787,8 +787,7 @@ impl Replica {
     fn drive(&mut self) {
         // The store's timers can write entries of this bot, which no message may reveal before they
         // are durable. A message waits only for the writes that were issued before it, so
-        // issue these before `reconcile` announces a root or sends entries. They have no new blob
-        // to attach, hence `None`.
+        // issue these before `reconcile` announces a root or sends entries.
         self.store.handle_timeout(self.now.wall);
         self.drain_store(None);
         self.reconcile();

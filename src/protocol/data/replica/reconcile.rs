@@ -376,7 +376,7 @@ impl Replica {
         }
 
         // Try the next neighbour. Without one, the round queries again, backs off, or settles for a
-        // weaker confirmation. `handle_exhaustion` returns `true` in the last case.
+        // weaker confirmation.
         let candidates = self.neighbours.candidates(now, entries);
         if let Some(link) = self.round.best_neighbour(&candidates) {
             self.start_session(link);

@@ -84,9 +84,8 @@ impl SyncSession {
         remote_entries: Option<u64>,
         store: &mut EntryStore,
     ) -> (Self, Vec<Bytes>) {
-        // The first sketch is sized for the difference of the entry counts. A large local surplus
-        // is ignored, because the neighbour is probably fetching those entries already. Without an
-        // announced count, or with an ignored one, the estimate is 0, which selects the shortest
+        // The first sketch is sized for the difference of the entry counts. Without an announced
+        // count, or with a large local surplus, the estimate is 0, which selects the shortest
         // sketch.
         let local = store.len() as u64;
         let remote = remote_entries.unwrap_or(local);

@@ -220,8 +220,7 @@ impl EntryStore {
             self.review(&self.index.hasher.tree_key_of(changed), is_new_write);
         }
 
-        // The change can also affect this bot's other entries for the same key. Those have not just
-        // been written, hence `false`.
+        // The change can also affect this bot's other entries for the same key.
         let hasher = &self.index.hasher;
         match (namespace.kind(), changed.counter_shard()) {
             // Another member's entry can hide this bot's entry for the key, or be hidden by it.

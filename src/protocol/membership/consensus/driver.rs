@@ -243,7 +243,7 @@ impl Driver {
             ConsensusMessage::Proposal(proposal) => self.verify_proposal(proposal, crypto)?,
             ConsensusMessage::Polka(Polka { proposal, prevotes }) => {
                 // M-26: all prevotes of a polka sign the same statement, for the proposal's block
-                // and round. `None` would be a vote for nil.
+                // and round.
                 let block = Some(proposal.block.id());
                 let signed = Statement::vote(VoteKind::Prevote, proposal.round, block)
                     .signed_bytes(self.parent());
