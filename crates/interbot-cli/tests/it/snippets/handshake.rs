@@ -26,7 +26,10 @@ fn main() -> Result<(), UsageError> {
     deliver(&mut ann, &mut bob)?; // Ann starts the key exchange.
     deliver(&mut bob, &mut ann)?; // Bob proves his identity.
     deliver(&mut ann, &mut bob)?; // Ann proves hers, and sends an encrypted string.
-    bob.admit(NOW, &mut ChallengeCache::new())?; // Bob checks that it is no replay.
+
+    // The host decides whom to admit. One cache for all its links detects repeated strings.
+    assert_eq!(bob.peer().map(|link| link.peer), Some(ann_key.id()));
+    bob.admit(NOW, &mut ChallengeCache::new())?;
     deliver(&mut bob, &mut ann)?; // Bob returns the string reversed.
 
     let peer = ann.peer().expect("the link is open");
