@@ -263,7 +263,7 @@ pub(crate) fn write(
 /// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends.
 ///
 /// On some systems a killed process leaves an [unfinished](files::write_new) file behind. The
-/// prefix is written last, so that such a file does not contain the key.
+/// prefix is written last, so that such a file has the key only if it is otherwise complete.
 fn create(
     file: &Path,
     prefix: &[u8],

@@ -47,8 +47,8 @@ impl StorageBatch {
             inputs.push(Input::Persisted(id));
         }
 
-        // All reads follow all writes, even those that the node asked for later. That is safe
-        // because the node does not write a key while it is loading it.
+        // All reads follow all writes, even those that the node asked for later. That is safe,
+        // because the node ignores the result for an item that it has deleted meanwhile.
         for key in self.reads {
             let value = storage.read(&key)?;
             inputs.push(Input::Loaded(key, value));
