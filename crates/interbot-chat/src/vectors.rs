@@ -18,9 +18,12 @@ use crate::{
 
 const NETWORK: &str = "Tea[Net]";
 const CHANNEL: &str = "#Tea[\\~]Ä";
+/// The group of the channel's tasks. Only ASCII letters are lowered, and IRC's mapping of `[]\~` to
+/// `{}|^` applies only to the channel.
 const GROUP: &str = "chat tea[net] #tea{|^}Ä";
 /// Replaces the times of writing, which depend on the simulation.
 const TIME: u64 = 1_700_000_000_000;
+/// When the bans that expire do so, in Unix milliseconds: in 2096, long after the simulation ends.
 const EXPIRY: u64 = 4_000_000_000_000;
 
 struct Community {
@@ -31,8 +34,12 @@ struct Community {
 }
 
 impl Community {
+    /// Starts two members and returns once they have settled. `teabot` runs a session in `CHANNEL`
+    /// and offers two commands, and `peer` runs no session.
     async fn start(sim: Sim) -> Self {
         let [bot, peer] = sim.community(["teabot", "peer"]).await;
+
+        // With a threshold of 1, either member can activate a ban alone.
         let mut config = Config::new(NETWORK, "TeaBot");
         (config.call_offers, config.limits.ban_threshold) = (true, 1);
         let offer = |name: &str| Offer {
@@ -40,10 +47,14 @@ impl Community {
             refusal: None,
         };
         config.offers = vec![offer("Echo"), offer("dice")];
+
         let (chat, mut events) = Chat::open(&bot, config).unwrap();
         let mut channel = Channel::new(CHANNEL);
         channel.announce = true;
         chat.update_channel(channel);
+
+        // Act as the integration: every offered command echoes its text, and what the session says
+        // is collected in `said`.
         let said = Arc::new(Mutex::new(Vec::new()));
         let (session, lines) = (chat.clone(), said.clone());
         sim.spawn(&bot, async move {
@@ -58,6 +69,7 @@ impl Community {
                 }
             }
         });
+
         let community = Self {
             sim,
             chat,
@@ -80,6 +92,8 @@ impl Community {
         key
     }
 
+    /// Returns the vector of the task for `content`, whose key is derived as in `SPEC.md`. Asserts
+    /// that it has been won. `occurrence` tells tasks with equal content apart, from 0.
     async fn task(&self, stage: &str, content: &str, occurrence: u32) -> Value {
         let hash = blake3::hash(format!("{GROUP}\n{content}").as_bytes());
         let key = self.won(format!("{stage} {hash} {occurrence}")).await;
@@ -94,13 +108,19 @@ impl Community {
     }
 }
 
+/// Checks `tasks.json`: inputs of every kind, with the keys of their tasks. The keys are derived
+/// here from `SPEC.md`, and the peer confirms that the session has claimed them.
 #[test]
 fn task_names_match_vectors() {
     Sim::run(1, async |sim| {
         let community = Community::start(sim).await;
         let (chat, mut cases) = (&community.chat, Vec::new());
+
+        // Lines without an id. Each case has the text, the stage, the occurrence and the forms that
+        // are claimed: the exact one, and then the lossy one if it differs.
         let lines: [(&str, &str, u32, &[&str]); 9] = [
             ("!Dice 6", "answer", 0, &["!Dice 6"]),
+            // Without its formatting and extra white space, this repeats the first line.
             (
                 " \x0304,01!\x02Dice\x0f \t\x04ff00aa6\u{3000}",
                 "answer",
@@ -108,10 +128,14 @@ fn task_names_match_vectors() {
                 &["!Dice 6"],
             ),
             ("!dcie", "error", 0, &["!dcie"]),
+            // The colour code 03 has no digit after it, so `,4` is text.
             ("\x01ACTION \x03,4sips\x01", "answer", 0, &["ACTION ,4sips"]),
+            // A form is not normalised, and only ASCII spaces separate its words.
             ("Чай\u{3000}e\u{301}", "answer", 0, &["Чай\u{3000}e\u{301}"]),
             ("süß", "answer", 0, &["süß", "s\u{fffd}"]),
+            // `käse`, after its UTF-8 was twice mistaken for Latin-1.
             ("kÃ\u{83}Â¤se", "answer", 0, &["käse", "k\u{fffd}se"]),
+            // These two have U+FFFD in their exact form, so only the lossy one is claimed.
             ("b\u{fffd}\u{fffd}r", "answer", 0, &["b\u{fffd}r"]),
             ("5\u{80}", "answer", 0, &["5\u{fffd}"]),
         ];
@@ -122,6 +146,7 @@ fn task_names_match_vectors() {
             let mut output = Output::new(serial, CHANNEL, "an answer");
             (output.cause, output.is_error) = (Some(serial), stage == "error");
             chat.handle_output(output);
+
             let mut tasks = Vec::new();
             for form in forms {
                 tasks.push(
@@ -133,6 +158,7 @@ fn task_names_match_vectors() {
             cases.push(json!({ "kind": "line", "nick": "Ann", "text": text, "tasks": tasks }));
         }
 
+        // A message that the application claims for itself.
         let mut message = Message::in_channel(CHANNEL, "Ann", "tea++");
         chat.claim(message.clone())
             .await
@@ -142,6 +168,7 @@ fn task_names_match_vectors() {
         let task = community.task("run", "custom Ann tea++", 0).await;
         cases.push(json!({ "kind": "custom", "nick": "Ann", "text": "tea++", "tasks": [task] }));
 
+        // A message with an id is named by that id, and not by a hash of its content.
         message.id = Some("$Event".into());
         chat.handle_message(message);
         for stage in ["run", "answer"] {
@@ -150,11 +177,13 @@ fn task_names_match_vectors() {
             cases.push(json!({ "kind": "line", "id": "$Event", "tasks": [task] }));
         }
 
+        // A plugin's line that answers no message.
         let text = "\x02News:\x02  KÃ¤se ";
         chat.handle_output(Output::new(100, CHANNEL, text));
         let task = community.task("answer", "output News:  Käse", 0).await;
         cases.push(json!({ "kind": "output", "text": text, "tasks": [task] }));
 
+        // The announcement of a change of bans is named by all active bans and their expiries.
         let (bans, mut parts) = ([("Troll", None), ("$a:eve", Some(EXPIRY))], Vec::new());
         for (mask, expiry) in bans {
             let mut request = BanRequest::new(mask, "spam");
@@ -173,6 +202,8 @@ fn task_names_match_vectors() {
     });
 }
 
+/// Checks `data.json` in both directions: a session writes these values, and a session in a new
+/// community understands them.
 #[test]
 fn stored_values_match_vectors() {
     Sim::run(1, async |sim| {
@@ -180,6 +211,7 @@ fn stored_values_match_vectors() {
         write_samples(&community).await;
         vectors::check("data.json", &stored_entries(&community.peer).await);
     });
+
     Sim::run(1, async |sim| {
         let community = Community::start(sim).await;
         store_entries(&community, &vectors::committed("data.json")).await;
@@ -191,8 +223,13 @@ fn key(text: &str) -> Key {
     text.parse().unwrap()
 }
 
+/// Writes a sample of each kind of shared value, and waits until the peer has them. The session has
+/// already recorded its nickname.
 async fn write_samples(community: &Community) {
     let (chat, bot) = (&community.chat, community.chat.bot());
+
+    // Common factoids: a locked one, an alias that finds it only by case folding, and a forgotten
+    // one.
     let facts = Facts::new(bot);
     for (name, text) in [
         ("Straße", "a street"),
@@ -206,6 +243,8 @@ async fn write_samples(community: &Community) {
         .await
         .unwrap();
     facts.forget(&key("Old"), "Bob").await.unwrap();
+
+    // A factoid of a separate channel, and karma both in common and in that channel.
     let facts = facts.in_channel(Some(CHANNEL));
     facts
         .learn(&key("Tea"), "<reply> hot, $who", "Ann")
@@ -219,6 +258,7 @@ async fn write_samples(community: &Community) {
             .unwrap();
     }
 
+    // A ban with a scope and an expiry, and the exemption of one channel from it.
     let mut request = BanRequest::new("Troll", "spam");
     (request.by, request.expires_at) = ("Olga".into(), Some(UnixMillis(EXPIRY)));
     (request.scope.network, request.scope.channel) = (Some(NETWORK.into()), Some(CHANNEL.into()));
@@ -238,7 +278,8 @@ async fn write_samples(community: &Community) {
     community.settle().await;
 }
 
-/// Returns the values by namespace and key.
+/// Returns the values that `bot` holds, by namespace and key, with the times of writing replaced by
+/// `TIME`.
 async fn stored_entries(bot: &Bot) -> Value {
     let mut all = json!({});
     for name in [
@@ -252,6 +293,8 @@ async fn stored_entries(bot: &Bot) -> Value {
             _ => bot.per_author::<Value>(name).scan(""),
         };
         for mut entry in scan.collect_valid().await.unwrap() {
+            // A time within a minute of now is a time of writing. The empty pointer selects the
+            // whole value, which for an exemption is a time.
             let now = bot.now().await.unwrap().wall.0;
             for pointer in ["", "/changed_at", "/created_at"] {
                 if let Some(time) = entry.value.pointer_mut(pointer)
@@ -265,6 +308,7 @@ async fn stored_entries(bot: &Bot) -> Value {
             all[name][entry.key] = entry.value;
         }
     }
+
     for score in bot
         .counter("chat-karma")
         .scan("")
@@ -274,11 +318,15 @@ async fn stored_entries(bot: &Bot) -> Value {
     {
         all["chat-karma"][score.key] = score.total.into();
     }
+
     all
 }
 
+/// Writes the values of `all`, by namespace and key, directly to the shared data, as a bot of
+/// another release would. The peer writes all but the exemptions, which must be the session's own.
 async fn store_entries(community: &Community, all: &Value) {
     let (own, peer) = (community.chat.bot(), &community.peer);
+
     // A session deletes the exemptions whose bans it lacks, so they come last.
     for name in [
         "chat-facts",
@@ -304,8 +352,11 @@ async fn store_entries(community: &Community, all: &Value) {
     }
 }
 
+/// Asserts that the session understands the values of `write_samples`, after `store_entries` has
+/// stored them.
 async fn read_samples(community: &Community) {
     let (chat, bot) = (&community.chat, community.chat.bot());
+
     let facts = Facts::new(bot);
     let fact = facts.resolve(&key("road")).await.unwrap().unwrap();
     assert_eq!(
@@ -315,6 +366,7 @@ async fn read_samples(community: &Community) {
     assert_eq!((fact.locked, fact.editor.as_deref()), (true, Some("Olga")));
     assert_eq!(fact.changed_at, Some(UnixMillis(TIME)));
     assert_eq!(facts.get(&key("old")).await.unwrap(), None);
+
     for (channel, score) in [(None, 3), (Some(CHANNEL), -2)] {
         let karma = Karma::new(bot).in_channel(channel);
         assert_eq!(karma.get(&key("tea")).await.unwrap(), score);
@@ -329,7 +381,8 @@ async fn read_samples(community: &Community) {
     );
     assert_eq!(ban("spam").lifts.len(), 1);
 
-    // The first sender has the nickname that the peer has recorded.
+    // The first sender has the nickname that the peer has recorded, so it counts as a bot, and only
+    // Bob gets an answer. U+200B marks the session's own lines.
     let mut config = chat.config();
     (config.nick, config.separate_channels) = ("mugbot".into(), vec![CHANNEL.into()]);
     chat.configure(config).unwrap();
@@ -342,6 +395,9 @@ async fn read_samples(community: &Community) {
     assert_eq!(*community.said.lock().unwrap(), ["\u{200b}hot, Bob"]);
 }
 
+/// Checks `commands.json`: the name and help text of a session's shared command, and the arguments
+/// and results of calls. The session must send these calls as a caller, and return these results as
+/// a callee.
 #[test]
 fn shared_commands_match_vectors() {
     Sim::run(1, async |sim| {
@@ -363,6 +419,8 @@ fn shared_commands_match_vectors() {
             ..config.clone()
         })
         .unwrap();
+
+        // The peer responds as a session in `CHANNEL` would: with null to a call from that channel.
         let received = Arc::new(Mutex::new(Vec::new()));
         let log = received.clone();
         let handler = move |_, arguments: Value| {
@@ -374,6 +432,9 @@ fn shared_commands_match_vectors() {
             .await
             .unwrap();
         community.settle().await;
+
+        // The second call therefore has no answer. The third addresses the bot, so it names no
+        // channel.
         for (channel, text) in [
             ("#Coffee", "!ECHO hello"),
             (CHANNEL, "!echo hello"),
@@ -387,6 +448,7 @@ fn shared_commands_match_vectors() {
             ["\u{200b}hello (via peer)"; 2]
         );
 
+        // Restore the offers, and replay the recorded calls against the session.
         chat.configure(config).unwrap();
         community.settle().await;
         let (received, mut calls) = (received.lock().unwrap().clone(), Vec::new());
@@ -395,6 +457,7 @@ fn shared_commands_match_vectors() {
             assert_eq!(call.await.unwrap(), result);
             calls.push(json!({ "arguments": arguments, "result": result }));
         }
+
         let all = json!({
             "network": NETWORK, "name": offered.name, "help": offered.help, "calls": calls,
         });
@@ -402,6 +465,8 @@ fn shared_commands_match_vectors() {
     });
 }
 
+/// Checks `text.json`: the folded forms of keys, the canonical forms of masks and of every known
+/// extban, and the mark on a session's own lines.
 #[test]
 fn normal_forms_match_vectors() {
     let mut all = json!({});
@@ -415,6 +480,7 @@ fn normal_forms_match_vectors() {
     ] {
         all["keys"][input] = key(input).folded().into();
     }
+
     let masks = "Troll[Ä]** Spam.Example user/Eve ~Eve@Host Eve!Id *!*@192.0.2.0/24 ABCD::/48 \
                  @Eve:Spam.Example Troll$##Overflow ~quiet:~account:Troll ~f:#Out:Troll \
                  ~forward:#Out:Troll ~t:5:Troll ~time:5:Troll d:#Out:Troll redirect:#Out:Troll";
@@ -425,6 +491,7 @@ fn normal_forms_match_vectors() {
     for input in masks.split(' ').map(String::from).chain(extbans) {
         all["masks"][&input] = input.parse::<Mask>().unwrap().canonical().into();
     }
+
     all["marked"]["tea = hot"] = text::mark("tea = hot").into();
     vectors::check("text.json", &all);
 }

@@ -17,6 +17,8 @@ fn id(seed: u8) -> BotId {
     Identity::from_seed([seed; 32]).id()
 }
 
+/// Returns a signed envelope for one member and one for all, with their fields by name. Checks that
+/// each round-trips, is valid CBOR and has a valid signature.
 fn envelopes() -> Vec<Value> {
     let community = CommunityId::from_name("test");
     let signer = Identity::from_seed([1; 32]).signer(&RustCrypto);
@@ -24,6 +26,7 @@ fn envelopes() -> Vec<Value> {
         ("for one member", Some(id(2)), &b"hello"[..]),
         ("for all members", None, b""),
     ];
+
     let to_json = |(name, to, body): (&str, Option<BotId>, &[u8])| {
         let envelope_seq = EnvelopeSeq {
             incarnation: 1_800_000_000,
@@ -34,6 +37,7 @@ fn envelopes() -> Vec<Value> {
         let message = envelope.message();
         assert_eq!(Envelope::decode(message).as_ref(), Ok(&envelope));
         assert!(is_cbor(message) && envelope.verify(&community, &RustCrypto));
+
         json!({
             "name": name,
             "seed": 1,
@@ -45,6 +49,7 @@ fn envelopes() -> Vec<Value> {
             "message": hex(message),
         })
     };
+
     cases.into_iter().map(to_json).collect()
 }
 
@@ -54,7 +59,9 @@ fn is_cbor(bytes: &[u8]) -> bool {
     ciborium::from_reader::<ciborium::Value, _>(&mut rest).is_ok() && rest.is_empty()
 }
 
+/// Returns Plumtree messages and CONTACTS. Checks that each is valid CBOR and round-trips.
 fn messages() -> Vec<Value> {
+    // A message id is the first 8 bytes of a signature, and a message lists at most 64 ids.
     let ids = |count: u8| {
         (0..count)
             .map(|first| MessageId::from_signature(&[first; 64]))
@@ -94,6 +101,7 @@ fn messages() -> Vec<Value> {
             },
         ),
     ];
+
     let contact = |seed: u8, address: &str| Contact {
         id: id(seed),
         addresses: address.into(),
@@ -105,6 +113,7 @@ fn messages() -> Vec<Value> {
             Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
         ),
     ];
+
     let mut out = BytesMut::new();
     let mut all = Vec::new();
     for (name, message) in &plumtree {
@@ -124,24 +133,38 @@ fn messages() -> Vec<Value> {
     all
 }
 
+/// Returns malformed messages, and checks that none decodes as an envelope, a Plumtree message or
+/// CONTACTS.
+///
+/// A message is a CBOR array that starts with its number: 2 ENVELOPE, 60 GRAFT, 62 IHAVE or 66
+/// CONTACTS. The limits are those of `interbot.cddl`.
 fn rejected() -> Vec<Value> {
     type Write = fn(&mut CborWriter<'_>);
+
+    // Each case has a name, the length of the array including the message number, that number, and
+    // a function that writes the other items.
     let cases: [(&str, u64, u64, Write); 8] = [
+        // An envelope is an 80-byte header and a body of at most 17,408 bytes, so 17,488 bytes at
+        // most. The second item is its 64-byte signature.
         ("ENVELOPE with a truncated header", 3, 2, |w| {
             w.bytes(&[0; 79]).bytes(&[0; 64]);
         }),
         ("ENVELOPE with an oversized body", 3, 2, |w| {
             w.bytes(&[0; 17_489]).bytes(&[0; 64]);
         }),
+        // The mode version is a `u32`.
         ("GRAFT with a mode version of 2^32", 3, 60, |w| {
             w.uint(1 << 32).bytes(&[]);
         }),
+        // IHAVE packs at most 64 ids of 8 bytes into one byte string. 520 bytes are 65 ids.
         ("IHAVE with a truncated id", 2, 62, |w| {
             w.bytes(&[0; 7]);
         }),
         ("IHAVE with 65 ids", 2, 62, |w| {
             w.bytes(&[0; 520]);
         }),
+        // CONTACTS has at most eight members of two items each: a 32-byte id and the addresses. So
+        // nine members make 1 + 2 × 9 = 19 items.
         ("CONTACTS with an empty address", 3, 66, |w| {
             w.bytes(&[1; 32]).bytes(&[]);
         }),
@@ -154,11 +177,13 @@ fn rejected() -> Vec<Value> {
             }
         }),
     ];
+
     let mut out = BytesMut::new();
     let to_json = |(name, items, number, write): (&str, u64, u64, Write)| {
         let mut w = CborWriter(&mut out);
         w.array(items).uint(number);
         write(&mut w);
+
         let bytes = out.split().freeze();
         let is_rejected = Envelope::decode(&bytes).is_err()
             && PlumtreeMessage::decode(&bytes).is_err()

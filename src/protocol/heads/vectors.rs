@@ -8,6 +8,7 @@ use super::*;
 use crate::crypto::RustCrypto;
 use crate::time::UnixMillis;
 
+/// An arbitrary Unix time in seconds, which also serves as an incarnation.
 const TIME: u64 = 1_800_000_000;
 
 fn identity(seed: u8) -> Identity {
@@ -46,6 +47,8 @@ fn bot_info() -> BotInfo {
     }
 }
 
+/// Returns the named states that the vectors sign: a minimal one, a running bot's with all other
+/// fields set, and the same after a stop.
 fn states() -> [(&'static str, HeadState); 3] {
     let list = Epoch::of_list([1, 2, 3].map(|seed| identity(seed).id()).iter());
     let info = BotInfoHash::of(&bot_info().to_bytes().expect("info fits"));
@@ -58,6 +61,7 @@ fn states() -> [(&'static str, HeadState); 3] {
         is_stopped: false,
         last_post: 300,
     };
+
     [
         (
             "static list of three members, other fields zero",
@@ -77,6 +81,8 @@ fn states() -> [(&'static str, HeadState); 3] {
     ]
 }
 
+/// Returns one signed HEAD for each of the `states`, with its fields by name, and checks its
+/// signature. The authors have the seeds 1 to 3.
 fn heads() -> Vec<Value> {
     let to_json = |(index, (name, state)): (u8, (&str, HeadState))| {
         let version = HeadVersion {
@@ -85,6 +91,7 @@ fn heads() -> Vec<Value> {
         };
         let head = head(index + 1, version, &state, TIME + 60);
         assert!(head.verify(&community(), &RustCrypto));
+
         json!({
             "name": name,
             "seed": index + 1,
@@ -101,9 +108,11 @@ fn heads() -> Vec<Value> {
             "head_id": hex(&HeadId::of(&head).0),
         })
     };
+
     (0..).zip(states()).map(to_json).collect()
 }
 
+/// Returns the vector of `message`, and checks that its encoding decodes to the same message.
 fn message(name: &str, message: &HeadMessage) -> Value {
     let mut out = BytesMut::new();
     message.encode(&mut out);
@@ -114,6 +123,7 @@ fn message(name: &str, message: &HeadMessage) -> Value {
     json!({ "name": name, "message": hex(&out) })
 }
 
+/// Returns every kind of gossip message, and checks that each round-trips.
 fn messages() -> Vec<Value> {
     let [(_, plain), (_, full), _] = states();
     let version = HeadVersion {
@@ -121,11 +131,14 @@ fn messages() -> Vec<Value> {
         seq: 4,
     };
     let raw = |head: Head| RawHead(*head.as_bytes());
+
+    // Two different HEADs with the same author and version, as a PROOF of equivocation needs (H-9).
     let (one, other) = (
         head(1, version, &plain, TIME),
         head(1, version, &full, TIME),
     );
     let info = bot_info().to_bytes().expect("info fits");
+
     [
         (
             "HEADS with one HEAD from its author",
@@ -147,6 +160,7 @@ fn messages() -> Vec<Value> {
                         age: 24,
                         head: raw(one),
                     },
+                    // The largest hop count and age. 255 hops report a lost link with the author.
                     RelayedHead {
                         hops: 255,
                         age: u32::MAX,
@@ -177,7 +191,12 @@ fn messages() -> Vec<Value> {
     .collect()
 }
 
+/// Returns malformed gossip messages, and checks that none decodes.
+///
+/// A message is a CBOR array that starts with its number: 51 HEADS, 52 ANNOUNCE, 55 GET_HEADS or 58
+/// INFO. The limits are those of `interbot.cddl`.
 fn rejected() -> Vec<Value> {
+    // `items` is the length of the array, including the message number.
     let array = |items: u64, number: u64, rest: &dyn Fn(&mut crate::wire::CborWriter<'_>)| {
         let mut out = BytesMut::new();
         let mut w = crate::wire::CborWriter(&mut out);
@@ -186,7 +205,10 @@ fn rejected() -> Vec<Value> {
         out.freeze()
     };
     let zeros = |n: usize| alloc::vec![0; n];
+
     let cases = [
+        // HEADS has 1 to 64 entries of three items: a `u8` hop count, a `u32` age and the HEAD. So
+        // 65 entries make 1 + 3 × 65 = 196 items.
         ("HEADS without entries", array(1, 51, &|_| {})),
         (
             "HEADS with a truncated HEAD",
@@ -214,6 +236,7 @@ fn rejected() -> Vec<Value> {
                 }
             }),
         ),
+        // ANNOUNCE packs 1 to 256 HEAD ids of 8 bytes into one byte string.
         (
             "ANNOUNCE without ids",
             array(2, 52, &|w| {
@@ -232,6 +255,7 @@ fn rejected() -> Vec<Value> {
                 w.bytes(&zeros(257 * 8));
             }),
         ),
+        // GET_HEADS packs 1 to 64 bot ids of 32 bytes.
         (
             "GET_HEADS without ids",
             array(2, 55, &|w| {
@@ -244,6 +268,7 @@ fn rejected() -> Vec<Value> {
                 w.bytes(&zeros(65 * 32));
             }),
         ),
+        // INFO has 1 to 2,048 bytes.
         (
             "empty INFO",
             array(2, 58, &|w| {
@@ -257,6 +282,7 @@ fn rejected() -> Vec<Value> {
             }),
         ),
     ];
+
     cases
         .iter()
         .map(|(name, bytes)| {
@@ -266,15 +292,26 @@ fn rejected() -> Vec<Value> {
         .collect()
 }
 
+/// Returns readable bot info with its hashes, and unreadable bot info. Checks that trailing bytes
+/// are ignored (H-5), and that the unreadable cases fail to parse.
+///
+/// Bot info is the name of the software, a list of addresses and a list of commands. Each string
+/// and each list starts with its length as a `u16`.
 fn info_vectors() -> Value {
     let bytes = bot_info().to_bytes().expect("info fits");
     let later = [&bytes[..], b"more"].concat();
     assert_eq!(BotInfo::from_bytes(&later), Ok(bot_info()));
+
+    // No software name, then 0x21 = 33 addresses where 32 are allowed. The 34 zero lengths are
+    // those of the addresses and of the list of commands.
     let too_many_addresses = alloc::format!("00000021{}", "0000".repeat(34));
     let unreadable = [
         "",
+        // A name that declares 5 bytes and has 3.
         "0005616263",
+        // One command is declared, and none follows.
         "000000000001",
+        // A name that is not UTF-8.
         "0001ff00000000",
         &too_many_addresses,
     ]
@@ -282,6 +319,7 @@ fn info_vectors() -> Value {
         assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });
+
     let to_json = |name: &str, info: &[u8]| {
         let hash = BotInfoHash::of(info);
         json!({ "name": name, "info": hex(info), "hash": hex(&hash.0) })
@@ -292,13 +330,17 @@ fn info_vectors() -> Value {
     })
 }
 
+/// Checks `heads.json`, and that each HEAD in the committed file has the stated author and a valid
+/// signature.
 #[test]
 fn status_gossip_encodings_match_test_vectors() {
+    // The epoch of a static member list does not depend on the order of the list.
     let epochs = [[1_u8, 2, 3], [3, 2, 1]].map(|seeds| {
         let ids = seeds.map(|seed| identity(seed).id());
         let epoch = Epoch::of_list(ids.iter());
         json!({ "ids": ids.map(|id| hex(id.as_bytes())), "epoch": hex(&epoch.id) })
     });
+
     let value = json!({
         "heads": heads(),
         "epochs": epochs,
@@ -307,6 +349,7 @@ fn status_gossip_encodings_match_test_vectors() {
         "refused": rejected(),
     });
     check("heads.json", &value);
+
     for case in committed("heads.json")["heads"]
         .as_array()
         .expect("JSON array")

@@ -66,8 +66,13 @@ struct HandshakeCase {
     params: [PeerParams; 2],
 }
 
+/// Returns the inputs of the handshakes. They cover both cipher suites, both channel bindings and
+/// both link kinds. Each pair lists the client first.
 fn cases() -> Vec<HandshakeCase> {
     let bound = ChannelBinding::TlsExporter(core::array::from_fn(|index| 0xa0 + index as u8));
+
+    // The capability bits are 1 for `CLIENT_ONLY` and 2 for `MOBILE`. The others are undefined, but
+    // enter the transcript as received (L-20). Credentials have at most 1,024 bytes.
     let params = |bits, height, id: u8, credentials: &'static [u8]| PeerParams {
         capabilities: Capabilities::from_bits(bits),
         branch_height: height,
@@ -75,6 +80,7 @@ fn cases() -> Vec<HandshakeCase> {
         credentials: Bytes::from_static(credentials),
     };
     let plain = PeerParams::default;
+
     [
         HandshakeCase {
             name: "AES-256-GCM without TLS, members",
@@ -124,6 +130,9 @@ fn cases() -> Vec<HandshakeCase> {
 }
 
 /// Runs one handshake and returns its JSON test vector, with all intermediate values.
+///
+/// Checks that the link opens, that both signatures are valid, and that the keys which section 6 of
+/// the specification derives open what the links have sent. `index` gives each case its own seeds.
 fn handshake(index: u8, case: HandshakeCase) -> Value {
     let HandshakeCase {
         name,
@@ -133,6 +142,9 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         aes: prefer_aes,
         params,
     } = case;
+
+    // The high digit of a seed's bytes tells its use: 1 and 2 for the identities of the client and
+    // the server, 3 and 4 for their random generators.
     let identities = [0x10 + index, 0x20 + index].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
         LinkConfig::new(&identities[side], community)
@@ -141,6 +153,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             .expect("short credentials")
     });
     let seeds = [[0x30 + index; 32], [0x40 + index; 32]];
+
     // Reproduce each side's random values, in order: string (client only), ephemeral secret,
     // challenge.
     let mut draws = seeds.map(|seed| Random::from_seed(&seed));
@@ -169,6 +182,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         server_id,
     );
     let mut servers = [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding));
+
+    // CONNECT and CONNECT+ACK.
     let connect = client.take_output();
     let responses = servers.each_mut().map(|server| {
         assert_eq!(
@@ -181,6 +196,9 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     assert_eq!(responses[0], responses[1]);
     let connect_ack = &responses[0];
     assert_eq!(client.step(T0, &mut &connect_ack[..]), LinkStep::NeedMore);
+
+    // ACK and the CHALLENGE record come in one write. The body of ACK is the sealed identity proof:
+    // a 32-byte id, the parameters and a 64-byte signature.
     let third = client.take_output();
     let ack_len = HEADER_LEN + 32 + params_c.len() + 64 + TAG_LEN;
     let (ack, challenge_record) = third.split_at(ack_len);
@@ -190,6 +208,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             LinkStep::PeerAuthenticated
         );
     }
+
+    // The two verdicts. Only the OK reaches the client.
     let [admitting, refusing] = &mut servers;
     admitting.send_ok(T0).expect("a client waits");
     refusing
@@ -202,6 +222,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
 
     // Recompute the intermediate values with the functions of the key schedule.
     let prologue = Prologue::new(&binding, &community);
+    // `t0` is a 16-byte label, the 33-byte channel binding and the community id (section 6.1).
     let mut t0 = Vec::from(b"interbot link 1\0");
     t0.push(u8::from(binding != ChannelBinding::None));
     t0.extend(if let ChannelBinding::TlsExporter(bytes) = &binding {
@@ -210,10 +231,14 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         [0; 32]
     });
     t0.extend(community.as_bytes());
+
+    // The tag of CONNECT.
     let tag_key = tag_key(&community);
     let (_, body1) = split(&connect);
     let (head1, tag) = body1.split_last_chunk::<TAG_LEN>().expect("a tag");
     assert_eq!(&prologue.tag(&tag_key, head1), tag);
+
+    // Both sides must arrive at the same shared secret, from which the handshake keys follow.
     let (header2, mut body2) = split(connect_ack);
     let (_, head2, box2) = ConnectAckHeader::split(&mut body2).expect("a head");
     let th2 = prologue.th2(&body1, &head2);
@@ -227,6 +252,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .expect("valid ephemeral key");
     assert_eq!(ee, same);
     let keys = HandshakeKeys::new(&th2, &ee, suite);
+
+    // The server's identity proof, in CONNECT+ACK.
     let proof_s = RustCrypto
         .aead(suite, &keys.server)
         .open(0, &header2, box2)
@@ -238,6 +265,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     let server_signs = server_signature_payload(&th2, &id_s, &params_s);
     assert!(RustCrypto.verify(&id_s, &server_signs, &sig_s));
     let th3 = extend_transcript(&th2, &id_s, &params_s, &sig_s);
+
+    // The client's identity proof, in ACK.
     let (header3, mut body3) = split(ack);
     let proof_c = RustCrypto
         .aead(suite, &keys.client)
@@ -269,9 +298,11 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         (*keys.server, *keys.client),
         "the derivation must match the key schedule"
     );
+
     let chain = labelled(&prk0, "chain");
     let master = extract(&th4, &chain);
     let [k_app_c, k_app_s] = ["app client", "app server"].map(|label| labelled(&master, label));
+    // Each of these is the first record under its key, and so has the counter 0.
     for (key, record, first) in [
         (k_app_c, challenge_record, records::record_type::CHALLENGE),
         (k_app_s, &ok[..], records::record_type::OK),
@@ -297,6 +328,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             "challenge": hex(&challenges[side]),
         })
     };
+    // Suite 1 is AES-256-GCM, and suite 2 is ChaCha20-Poly1305.
     let preference = |prefer_aes| if prefer_aes { [1, 2] } else { [2, 1] };
     json!({
         "name": name,
@@ -350,6 +382,8 @@ fn handshakes_match_vectors() {
 
 // ---- records.json ----
 
+/// Returns consecutive records of one direction under `suite`, including a change of key. Checks
+/// that each opens to the plaintext that was sealed.
 fn record_run(suite: CipherSuite) -> Value {
     let first_key = core::array::from_fn(|index| index as u8 ^ (suite.to_wire() << 6));
     let next_key = ratchet(&first_key, suite);
@@ -358,12 +392,16 @@ fn record_run(suite: CipherSuite) -> Value {
         Sealer::new(record_key(first_key), T0),
         Opener::new(record_key(first_key)),
     );
+
     let nonce = core::array::from_fn(|index| 0xf0 + index as u8);
     let hour = T0 + KEY_LIFETIME;
+
+    // The sealer does not expose its key and counter, so they are tracked here.
     let mut key = first_key;
     let mut counter = 0u64;
     let mut records = Vec::new();
     for (name, now, inner) in [
+        // The two messages are CBOR: an array of 100 and the bytes `hello`, and an empty array.
         ("MESSAGE", T0, Plaintext::Message(b"\x82\x18\x64\x45hello")),
         ("MESSAGE of one byte", T0, Plaintext::Message(b"\x80")),
         ("PING", T0, Plaintext::Ping(&nonce)),
@@ -381,13 +419,17 @@ fn record_run(suite: CipherSuite) -> Value {
     ] {
         let mut wire = BytesMut::new();
         sealer.seal(now, &mut wire, inner);
+
+        // A sealer whose key has expired writes two frames, of which the first is a REKEY.
         let mut rest = &wire[..];
         while !rest.is_empty() {
+            // The length field does not count its own 4 bytes.
             let len =
                 4 + usize::try_from(u32::from_be_bytes(*rest.first_chunk().expect("a header")))
                     .expect("within the size limit");
-            let (one, retry_after_secs) = rest.split_at(len);
-            rest = retry_after_secs;
+            let (one, after) = rest.split_at(len);
+            rest = after;
+
             let (header, mut body) = split(one);
             let text = opener
                 .open(&header, &mut body)
@@ -395,6 +437,7 @@ fn record_run(suite: CipherSuite) -> Value {
             let parsed = Plaintext::decode(text).expect("valid record");
             let rekey = parsed == Plaintext::Rekey;
             assert!(rekey || parsed == inner);
+
             records.push(json!({
                 "name": if rekey { "REKEY" } else { name },
                 "key": hex(&key),
@@ -402,6 +445,7 @@ fn record_run(suite: CipherSuite) -> Value {
                 "plaintext": hex(text),
                 "frame": hex(one),
             }));
+
             counter += 1;
             if rekey {
                 opener.ratchet();
@@ -409,6 +453,7 @@ fn record_run(suite: CipherSuite) -> Value {
             }
         }
     }
+
     json!({ "suite": suite.to_wire(), "records": records })
 }
 
@@ -424,14 +469,19 @@ fn encrypted_records_match_test_vectors() {
 fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let mut client = default_client();
     let mut server = Link::accept(default_config(2), T0, [4; 32], ChannelBinding::None);
+
     let one = client.take_output();
     assert_eq!(server.step(T0, &mut &one[..]), LinkStep::ConnectReceived);
     server.send_connect_ack().expect("a client waits");
     let two = server.take_output();
     assert_eq!(client.step(T0, &mut &two[..]), LinkStep::NeedMore);
+
+    // Deliver only the ACK. The client's own CHALLENGE follows it in the same write, and holds the
+    // record type and a string of 32 bytes.
     let three = client.take_output();
     let ack_len = three.len() - (HEADER_LEN + 1 + 32 + TAG_LEN);
     assert_eq!(server.step(T0, &mut &three[..ack_len]), LinkStep::NeedMore);
+
     let State::WaitVerdict(wait) = &mut client.state else {
         panic!("{client:?}")
     };
@@ -440,8 +490,11 @@ fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     server.step(T0, &mut &record[..])
 }
 
+/// Checks `strings.json`: the challenge strings that a server accepts, with their reversals (L-25),
+/// and those on which it closes the link (L-24).
 #[test]
 fn challenge_strings_match_vectors() {
+    // The limit is 256 bytes. The `b` keeps the string from being a palindrome.
     let mut longest = String::from("b");
     longest.extend(core::iter::repeat_n('a', 255));
     let mut reversed = Vec::new();
@@ -450,9 +503,11 @@ fn challenge_strings_match_vectors() {
         "ab",
         "Zz9",
         "ét",
+        // Reversal splits grapheme clusters: an accented letter, and a joined emoji.
         "e\u{301}te",
         "\u{1f469}\u{200d}\u{1f680}x",
         "x\0",
+        // The highest scalar value, and the two on either side of the surrogates.
         "a\u{10ffff}\u{d7ff}\u{e000}",
         "0123456789ABCDEFGHIJKLMNOPQRSTUV",
         &longest,
@@ -465,6 +520,7 @@ fn challenge_strings_match_vectors() {
         );
         reversed.push(json!({ "string": string, "reversed": reverse(string) }));
     }
+
     let mut refused = Vec::new();
     let too_long = [&b"b"[..], &[b'a'; 256]].concat();
     for (bytes, reason) in [
@@ -476,6 +532,8 @@ fn challenge_strings_match_vectors() {
         ("été".as_bytes(), "palindrome"),
         ("\u{1f680}a\u{1f680}".as_bytes(), "palindrome"),
         (&too_long, "too long"),
+        // Bytes that UTF-8 never uses, a truncated sequence, an overlong U+0000, the surrogate
+        // U+D800, and U+110000.
         (&[0xff, 0xfe], "not utf-8"),
         (&[b'o', b'k', 0xc3], "not utf-8"),
         (&[b'a', 0xc0, 0x80], "not utf-8"),
@@ -490,6 +548,7 @@ fn challenge_strings_match_vectors() {
         );
         refused.push(json!({ "bytes": hex(bytes), "reason": reason }));
     }
+
     check(
         "strings.json",
         &json!({ "reversed": reversed, "refused": refused }),
@@ -525,6 +584,7 @@ fn signatures() -> Vec<Value> {
     let committed = committed("ids.json");
     let list = committed["signatures"].as_array().expect("a list");
     assert!(list.len() >= 17, "the file is missing signatures");
+
     let caching = crate::crypto::CachingRustCrypto::default();
     for one in list {
         let field = |name: &str| one[name].as_str().expect("a text");
@@ -539,6 +599,7 @@ fn signatures() -> Vec<Value> {
             expected,
             "{one}"
         );
+
         // The second iteration uses the cached key if the first one succeeded.
         for _ in 0..2 {
             assert_eq!(
@@ -548,9 +609,12 @@ fn signatures() -> Vec<Value> {
             );
         }
     }
+
     list.clone()
 }
 
+/// Checks `ids.json`: ids whose text forms round-trip, community ids, texts and keys that are
+/// refused as ids, and the edge cases of signatures.
 #[test]
 fn ids_and_signatures_match_vectors() {
     let counting = core::array::from_fn(|index| index as u8);
@@ -574,9 +638,12 @@ fn ids_and_signatures_match_vectors() {
             })
         })
         .into();
+
     let communities = ["", "example", "vectors", "Überbots, the café", "a b"]
         .map(|name| json!({ "name": name, "id": hex(CommunityId::from_name(name).as_bytes()) }));
 
+    // Damage a valid text in several ways. It has 62 characters: `bot1`, 52 of data and 6 of
+    // checksum (L-7). `bech32_of_old` has the checksum of Bech32 instead of Bech32m.
     let id = Identity::from_seed([1; 32]).id();
     let good = id.to_string();
     let bech32_of_old = bech32::encode::<bech32::Bech32>(
@@ -584,6 +651,8 @@ fn ids_and_signatures_match_vectors() {
         id.as_bytes(),
     )
     .expect("within the size limit");
+
+    // Either case is valid alone, but a mixture is not, in the prefix or in the data (L-8).
     let mut capital = good.clone();
     capital.replace_range(0..1, "B");
     let letter = good
@@ -594,16 +663,23 @@ fn ids_and_signatures_match_vectors() {
         .0;
     let mut mixed_case = good.clone();
     mixed_case.replace_range(letter..=letter, &good[letter..=letter].to_ascii_uppercase());
+
+    // Typing errors in the data, which the checksum must detect.
     let mut mistyped = good.clone();
     mistyped.replace_range(20..21, if &good[20..21] == "q" { "p" } else { "q" });
     let mut swapped = good.clone();
     let pair: String = [&good[31..32], &good[30..31]].concat();
     swapped.replace_range(30..32, &pair);
     assert_ne!(swapped, good);
+
+    // A key is the coordinate y in little-endian, with the sign of x in the top bit. With p = 2^255
+    // − 19, y = p + 1 is not canonical, and no point has y = 2. `mixed` is on the curve, but is not
+    // torsion-free (section 2.1).
     let ff = "f".repeat(60);
     let not_canonical: [u8; 32] = array(&alloc::format!("ee{ff}7f"));
     let off_curve: [u8; 32] = array(&alloc::format!("02{:062}", 0));
     let mixed = crate::crypto::tests::mixed_order(id.as_bytes());
+
     let refused_texts: Vec<Value> = [
         String::new(),
         "bot".into(),
@@ -634,9 +710,8 @@ fn ids_and_signatures_match_vectors() {
     })
     .collect();
 
-    // Points of small order with both signs, a mixed-order point, then y = 2, p, p + 1 and 2^255 −
-    // 1.
     let refused_keys: Vec<Value> = [
+        // The points of small order: 1 (with either sign bit), 2, 4 (two) and 8 (four).
         alloc::format!("01{:062}", 0),
         alloc::format!("01{:060}80", 0),
         alloc::format!("ec{ff}7f"),
@@ -646,6 +721,7 @@ fn ids_and_signatures_match_vectors() {
         "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc85".into(),
         "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a".into(),
         "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac03fa".into(),
+        // A point of mixed order, then y = 2, p, p + 1 and 2^255 − 1.
         hex(&mixed),
         hex(&off_curve),
         alloc::format!("ed{ff}7f"),
@@ -687,6 +763,8 @@ fn padded_text(id: &[u8; 32]) -> String {
 
 // ---- refused.json ----
 
+/// Returns the longest body that a link in `state` accepts in a frame of `kind`, or `None` if it
+/// does not accept that kind (section 10 of the specification).
 fn state_limit(state: &str, kind: FrameKind) -> Option<usize> {
     let accepted = match state {
         "WaitConnect" => kind == FrameKind::Connect,
@@ -701,6 +779,11 @@ fn state_limit(state: &str, kind: FrameKind) -> Option<usize> {
     accepted.then_some(kind.max_body())
 }
 
+/// Returns frames that a link refuses on their header, each with the state of the link (L-14).
+/// Checks that the frame reader fails without consuming any of the body.
+///
+/// A header is `u32 length ‖ u8 kind`. The kinds are 1 CONNECT, 2 CONNECT+ACK, 3 ACK, 4 cleartext
+/// KO and 16 RECORD.
 fn refused_frames() -> Vec<Value> {
     let header = |length: u32, kind: u8| [&length.to_be_bytes()[..], &[kind]].concat();
     let mut out = Vec::new();
@@ -720,11 +803,16 @@ fn refused_frames() -> Vec<Value> {
         };
         out.push(json!({ "name": name, "state": state, "bytes": hex(&bytes), "reason": reason }));
     };
+
+    // Accepted kinds with wrong lengths. `limit` is the longest body. The length also counts the
+    // kind byte, so `limit + 1` is the last valid length and `limit + 2` the first invalid one.
     for (state, kind, limit) in [
         ("WaitConnect", 1, 128),
         ("WaitConnectAck", 2, 2048),
         ("WaitConnectAck", 4, 5),
         ("WaitAck", 3, 2048),
+        // A record ends with a 16-byte tag. Its plaintext has at most the 259 bytes of a verdict
+        // until the link is open, and 65,536 bytes afterwards.
         ("WaitChallenge", 16, 275),
         ("WaitVerdict", 16, 275),
         ("Open", 16, 65_552),
@@ -733,6 +821,9 @@ fn refused_frames() -> Vec<Value> {
         push("one byte above the limit", state, header(limit + 2, kind));
         push("largest length", state, header(u32::MAX, kind));
     }
+
+    // Kinds that are undefined or belong to another state. The body of one byte is within every
+    // limit, so only the kind is wrong.
     for (state, kinds) in [
         ("WaitConnect", &[0u8, 2, 3, 4, 5, 16, 255][..]),
         ("WaitConnectAck", &[0, 1, 3, 5, 16, 255]),
@@ -747,6 +838,9 @@ fn refused_frames() -> Vec<Value> {
             );
         }
     }
+
+    // A CONNECT with two suites has the length 87: the kind byte and 86 bytes of body. In the wrong
+    // byte order, that reads as 0x5700_0000.
     push(
         "valid CONNECT length in little-endian",
         "WaitConnect",
@@ -755,6 +849,12 @@ fn refused_frames() -> Vec<Value> {
     out
 }
 
+/// Returns malformed CONNECT bodies without their tag, and checks that each is a `BadFrame`
+/// (L-17.1).
+///
+/// The layout is one byte each for the lowest version, the highest version, the link kind (0 or 1)
+/// and the number of suites (1 to 4). Then come one byte per suite, and 32 bytes each for the
+/// ephemeral key and the challenge.
 fn refused_connect_headers() -> Vec<Value> {
     let head = |versions: (u8, u8), kind: u8, count: u8, suites: &[u8]| {
         [
@@ -765,6 +865,9 @@ fn refused_connect_headers() -> Vec<Value> {
         ]
         .concat()
     };
+
+    // Well-formed headers must decode, or the cases below would prove nothing. Unknown versions and
+    // suites are no errors of layout.
     let good = head((1, 1), 0, 2, &[1, 2]);
     for good in [
         good.clone(),
@@ -773,6 +876,7 @@ fn refused_connect_headers() -> Vec<Value> {
     ] {
         assert!(ConnectHeader::decode(&good).is_ok());
     }
+
     [
         ("empty", Vec::new()),
         ("one byte short", good[..good.len() - 1].to_vec()),
@@ -808,6 +912,8 @@ fn refused_connect_headers() -> Vec<Value> {
     .collect()
 }
 
+/// Returns lists of offered suites, each with the choice of a server of either preference, or null
+/// if it has none (L-35). Suite 1 is AES-256-GCM, 2 is ChaCha20-Poly1305, and 8 and 9 are unknown.
 fn offers() -> Vec<Value> {
     let (aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
     let mut out = Vec::new();
@@ -817,6 +923,7 @@ fn offers() -> Vec<Value> {
         } else {
             [chacha, aes]
         };
+
         for suites in [
             &[1u8, 2][..],
             &[2, 1],
@@ -839,19 +946,28 @@ fn offers() -> Vec<Value> {
     out
 }
 
+/// Returns malformed identity proofs, and checks that each is a `BadFrame`.
+///
+/// A proof is a 32-byte id, the parameters and a 64-byte signature (section 5.3 of the
+/// specification). The parameters are 40 bytes of capabilities (4), branch height (4) and branch id
+/// (32), then a `u16` length and at most 1,024 bytes of credentials.
 fn refused_proofs() -> Vec<Value> {
-    let proof = |len: u16, credentials: usize, retry_after_secs: &[u8]| {
+    // `len` is the declared length of the credentials, and `credentials` the actual one.
+    let proof = |len: u16, credentials: usize, trailing: &[u8]| {
         let params = [
             &[0; 40][..],
             &len.to_be_bytes(),
             &alloc::vec![7; credentials],
         ]
         .concat();
-        [&[1; 32][..], &params, &[2; 64], retry_after_secs].concat()
+        [&[1; 32][..], &params, &[2; 64], trailing].concat()
     };
+
+    // Decoding verifies neither the id nor the signature, so filler bytes pass for both.
     for good in [proof(0, 0, b""), proof(1024, 1024, b"")] {
         assert!(IdentityProof::decode(&good).is_ok());
     }
+
     let good = proof(3, 3, b"");
     [
         ("empty", Vec::new()),
@@ -874,6 +990,10 @@ fn refused_proofs() -> Vec<Value> {
     .collect()
 }
 
+/// Returns malformed record plaintexts, and checks that each is a `BadFrame` or a `BadChallenge`.
+///
+/// The first byte is the record type: 1 CHALLENGE, 2 OK, 3 KO, 4 PING, 5 ECHO, 6 REKEY, 7 CLOSE or
+/// 16 MESSAGE (section 8.2 of the specification). OK and KO are padded with zeros to 259 bytes.
 fn refused_records() -> Vec<Value> {
     let sized = |head: &[u8], len: usize| {
         let mut out = head.to_vec();
@@ -885,9 +1005,16 @@ fn refused_records() -> Vec<Value> {
         out[258] = 1;
         out
     };
+
+    // After its type, OK has a `u16` length and the string. With `ba`, the padding starts at byte
+    // 5.
     let mut inside = sized(&[2, 0, 2, b'b', b'a'], 259);
     inside[5] = 1;
+
+    // After their type, KO and CLOSE have a close code and a `u32` retry-after in seconds. Code 5
+    // is "unknown member", and 10 is "going away".
     let ko = [3, 5, 0, 0, 0, 60];
+
     [
         ("empty", Vec::new()),
         ("record type 0", [0].into()),
@@ -922,6 +1049,7 @@ fn refused_records() -> Vec<Value> {
         ("KO one byte short", sized(&ko, 258)),
         ("KO one byte long", sized(&ko, 260)),
         ("KO, last byte of the padding not 0", dirty(&ko)),
+        // PING and ECHO have 17 bytes: the type and a 16-byte nonce.
         ("PING one byte short", sized(&[4], 16)),
         ("PING one byte long", sized(&[4], 18)),
         ("ECHO one byte short", sized(&[5], 16)),
@@ -943,6 +1071,13 @@ fn refused_records() -> Vec<Value> {
     .collect()
 }
 
+/// Returns bytes that are not exactly one deterministically encoded CBOR item of the expected type
+/// (P-1), and checks that the reader refuses each. Of an array, only the head is read.
+///
+/// The top three bits of an item's first byte are its type: 0x00 unsigned, 0x20 negative, 0x40
+/// bytes, 0x60 text, 0x80 array, 0xa0 map, 0xc0 tag, 0xe0 float or simple value. The other five are
+/// a value or length up to 23. From 24 to 27 they mean that it follows in 1, 2, 4 or 8 bytes, and
+/// 31 means an indefinite length.
 fn refused_cbor() -> Vec<Value> {
     let read = |expected: &str, bytes: &[u8]| {
         let mut r = CborReader::new(bytes);
@@ -954,6 +1089,8 @@ fn refused_cbor() -> Vec<Value> {
         }
         r.end()
     };
+
+    // The shortest forms must pass. 23 is the last number that fits in one byte.
     for (expected, good) in [
         ("uint", &[0x17][..]),
         ("uint", &[0x18, 24]),
@@ -962,6 +1099,7 @@ fn refused_cbor() -> Vec<Value> {
     ] {
         assert_eq!(read(expected, good), Ok(()));
     }
+
     [
         ("no byte", "uint", &[][..]),
         ("0 in two bytes", "uint", &[0x18, 0]),
@@ -1007,6 +1145,11 @@ fn refused_cbor() -> Vec<Value> {
     .collect()
 }
 
+/// Returns invalid bodies of a cleartext KO, and checks that each closes a client's link with
+/// `BadFrame`.
+///
+/// A body is `u8 close code ‖ u32 retry-after`, and only the codes 2 (full) and 8 (version) are
+/// allowed (L-28).
 fn refused_cleartext_kos() -> Vec<Value> {
     [
         ("one byte", &[2][..]),
@@ -1020,12 +1163,14 @@ fn refused_cleartext_kos() -> Vec<Value> {
     .into_iter()
     .map(|(name, body)| {
         assert_eq!(read_cleartext_ko(body), Err(PeerError::BadFrame), "{name}");
+
         let mut client = default_client();
         let wire = frame(FrameKind::CleartextKo, body);
         assert_eq!(
             client.step(T0, &mut &wire[..]),
             LinkStep::Closed(PeerError::BadFrame.into())
         );
+
         json!({ "name": name, "bytes": hex(body), "reason": "bad frame" })
     })
     .collect()
