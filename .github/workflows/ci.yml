@@ -27,8 +27,8 @@ jobs:
         steps:
           - format scripts dependencies
           - clippy docs
-          - tests library
-          - full privileged
+          - tests privileged
+          - library
           - program system
     steps:
       - uses: actions/checkout@v4
@@ -64,11 +64,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
-      - run: cargo test-full --locked --no-fail-fast -p interbot -p interbot-tests -p interbot-chat -p interbot-host -p interbot-cli
+      - run: cargo test --locked --no-fail-fast -p interbot -p interbot-tests -p interbot-chat -p interbot-host -p interbot-cli
       - run: cargo run --locked -p interbot-cli -- demo
       - run: cargo build --locked --all-features -p interbot -p interbot-host -p interbot-cli
-      # The rest of the tests must at least compile.
-      - run: cargo test-full --locked --no-run
+      # The rest of the README's `cargo test` must at least compile.
+      - run: cargo test --locked --no-run
 
   advisories:
     name: Security advisories

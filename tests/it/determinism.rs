@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
 use interbot::sim::{Attack, Fault, Network, Sim};
-use interbot_testkit::small_or_full;
 
 /// Returns the hash of all outputs of a simulation with faults, real cryptography and randomly
 /// split reads.
@@ -17,7 +16,7 @@ fn transcript() -> String {
         net.dial(bots[index], bots[(index - 1) / 2]);
     }
     net.run_for(Duration::from_secs(3));
-    for n in 0..small_or_full(6, 40u8) {
+    for n in 0..40u8 {
         net.publish(bots[usize::from(n) % 6], &[n; 300]);
         net.run_for(Duration::from_millis(7));
     }
@@ -29,7 +28,7 @@ fn transcript() -> String {
     net.restart(bots[3]);
     net.jump_clock(bots[4], 5_000);
     net.set_drift(bots[5], 40_000);
-    net.run_for(Duration::from_secs(small_or_full(20, 120)));
+    net.run_for(Duration::from_secs(120));
     net.transcript()
         .iter()
         .map(|byte| format!("{byte:02x}"))
@@ -81,7 +80,7 @@ fn two_processes_produce_identical_output() {
     );
     assert_same(&expected, &deterministic_output());
     // Each process has its own hash seeds and address space layout.
-    for _ in 0..small_or_full(1, 2) {
+    for _ in 0..2 {
         let child = Command::new(std::env::current_exe().expect("the test binary has a path"))
             .args([
                 "--exact",

@@ -6,7 +6,6 @@ use arbitrary::{Arbitrary, Unstructured};
 use interbot::api::{Method, MethodVisitor, Request};
 use interbot::prelude::*;
 use interbot::sim::{Deliveries, HostileHost, HostileMember, SimFailure};
-use interbot_testkit::small_or_full;
 use serde::{Deserialize, Serialize};
 
 /// Returns `count` values that are derived from reproducible random bytes.
@@ -129,7 +128,7 @@ fn type_or_sample_finds_planted_panic_in_handler_of_struct() {
         [HostileMember::with_type::<Quote>, |member| {
             member.with_sample(&sample())
         }];
-    for &route in small_or_full(&["command"][..], &["map", "log", "command"]) {
+    for route in ["map", "log", "command"] {
         for shape in shapes {
             let failure = (0..300)
                 .map(|seed| shape(HostileMember::from_seed(seed)))
@@ -146,7 +145,6 @@ fn type_or_sample_finds_planted_panic_in_handler_of_struct() {
 
 #[test]
 fn report_shows_whether_values_have_reached_handler_of_struct() {
-    const MEMBERS: u64 = small_or_full(3, 8);
     let application = async |bot: Bot| {
         // The application's own value is no delivery.
         let own = Quote {
@@ -157,7 +155,7 @@ fn report_shows_whether_values_have_reached_handler_of_struct() {
         bot.map::<Quote>("quotes").get("own").await?;
         receive(bot, "map", |quote| quote.text.clone()).await
     };
-    let members = || (0..MEMBERS).map(HostileMember::from_seed);
+    let members = || (0..8).map(HostileMember::from_seed);
     let blind: Deliveries = members()
         .map(|member| member.run_against(application))
         .sum();
@@ -170,7 +168,7 @@ fn report_shows_whether_values_have_reached_handler_of_struct() {
         .sum();
     println!("{blind}\n{informed}");
     informed.assert_reached();
-    assert!(informed.accepted::<Quote>() >= MEMBERS, "{informed}");
+    assert!(informed.accepted::<Quote>() >= 8, "{informed}");
 }
 
 #[test]
@@ -189,5 +187,5 @@ fn arbitrary_requests_include_every_method() {
 
 #[test]
 fn node_survives_arbitrary_inputs_and_requests() -> Result<(), SimFailure> {
-    generate::<HostileHost>(small_or_full(3, 100)).try_for_each(|host| host.run())
+    generate::<HostileHost>(100).try_for_each(|host| host.run())
 }

@@ -97,7 +97,6 @@ fn mistakes_of_host_fail_without_effect() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 65,536 queued outputs")]
 fn bot_that_is_never_polled_refuses_messages_until_it_is() {
     let mut bot = heads(2);
     for _ in 0..65_536 {

@@ -13,7 +13,6 @@ use interbot::internal::protocol::link_table::limits::{
 };
 use interbot::link::{Link, LinkAction, LinkConfig};
 use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
-use interbot_testkit::small_or_full;
 
 use crate::host::{Host, T0, fixed_members, identity};
 use crate::link::TestLink;
@@ -110,7 +109,7 @@ fn assert_bound(name: &str, bytes: i64, bound: i64) {
 fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
     let hello = dial_as(2, 1).take_output();
     let bytes = retained_bytes(|node| {
-        for n in 0..small_or_full(1_000, 10_000u64) {
+        for n in 0..10_000u64 {
             let now = T0 + Duration::from_micros(n * 100);
             let link = node.accept(now);
             node.receive(now, link, &hello[..hello.len() - 1]);
@@ -122,7 +121,6 @@ fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs two queues of 8 MB")]
 fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
     let bound =
         i64::try_from(SEND_WINDOW_BYTES + BROADCAST_QUEUE_MAX_BYTES).expect("the size fits an i64");
@@ -168,10 +166,7 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
 #[test]
 fn posts_with_ever_new_incarnation_numbers_use_constant_memory() {
     let mut bytes = [0; 2];
-    for (index, incarnations) in small_or_full([300, 900], [1_000, 20_000])
-        .into_iter()
-        .enumerate()
-    {
+    for (index, incarnations) in [1_000, 20_000].into_iter().enumerate() {
         bytes[index] = retained_bytes(|node| {
             let (id, mut link) = connect(node, T0, 2, 1);
             for incarnation in 0..incarnations {
@@ -189,13 +184,12 @@ fn posts_with_ever_new_incarnation_numbers_use_constant_memory() {
     }
     assert_eq!(
         bytes[0], bytes[1],
-        "few incarnations retain as much as many"
+        "1,000 incarnations retain as much as 20,000"
     );
     assert_bound("incarnations", bytes[1], 40 * KIB);
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs over 1,024 handshakes")]
 fn handshake_challenge_cache_per_member_is_bounded() {
     // The cache holds 1,024 hashes of 8 bytes, in a buffer that grows by doubling.
     let bytes = retained_bytes(|node| {
@@ -213,7 +207,7 @@ fn handshake_challenge_cache_per_member_is_bounded() {
 /// handshake challenges are cached only for members (L-24).
 #[test]
 fn authenticated_non_members_retain_no_memory() {
-    let bytes = [4..=13, 4..=small_or_full(53, 253)].map(|non_members| {
+    let bytes = [4..=13, 4..=253].map(|non_members| {
         retained_bytes(|node| {
             for seed in non_members {
                 let id = node.accept(T0);
@@ -230,11 +224,10 @@ fn authenticated_non_members_retain_no_memory() {
             }
         })
     });
-    assert_eq!(bytes[0], bytes[1], "many non-members retain as much as 10");
+    assert_eq!(bytes[0], bytes[1], "250 non-members retain as much as 10");
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs a queue full of echoes")]
 fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
     let max =
         i64::try_from(SEND_WINDOW_BYTES + BROADCAST_QUEUE_MAX_BYTES).expect("the size fits an i64");

@@ -11,7 +11,6 @@ use interbot::internal::protocol::broadcast::{Post, PostDelivery};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{BotId, Instant, Options, Start};
-use interbot_testkit::small_or_full;
 
 use crate::unadvertised;
 
@@ -47,16 +46,15 @@ fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
 
 #[test]
 fn posts_reach_every_bot_once_in_per_author_fifo_order() {
-    const POSTS: u32 = small_or_full(4, 30);
     let (mut net, bots) = tree(1, 15);
-    for n in 0..POSTS {
+    for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
             net.publish(author, &n.to_be_bytes());
         }
         net.run_for(Duration::from_millis(7));
     }
     net.run_for(2 * SECOND);
-    let all: Vec<u64> = (1..=POSTS.into()).collect();
+    let all: Vec<u64> = (1..=30).collect();
     for bot in &bots {
         for author in [bots[0], bots[7], bots[14]] {
             let expected = if *bot == author { &[][..] } else { &all };
@@ -93,7 +91,6 @@ fn broadcast_terminates_in_cyclic_topology() {
 
 #[test]
 fn simulation_output_is_deterministic_despite_early_timer_calls() {
-    const POSTS: u8 = small_or_full(5, 50);
     let run = |seed, early: Option<u64>| {
         let mut net = Network::new(seed);
         if let Some(early) = early {
@@ -104,7 +101,7 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(3 * SECOND);
-        for n in 0..POSTS {
+        for n in 0..50u8 {
             net.publish(bots[3], &[n; 100]);
             net.run_for(Duration::from_millis(3));
         }
@@ -116,12 +113,12 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         net.run_for(60 * SECOND);
         net.publish(bots[4], b"after");
         net.run_for(30 * SECOND);
-        assert_eq!(net.posts(bots[6]).len(), usize::from(POSTS) + 1);
+        assert_eq!(net.posts(bots[6]).len(), 51);
         net.transcript()
     };
     let plain = run(5, None);
     assert_eq!(run(5, None), plain);
-    for early in 0..small_or_full(1, 5) {
+    for early in 0..5 {
         assert_eq!(run(5, Some(early)), plain, "early wake-ups of seed {early}");
     }
     assert_ne!(run(6, None), plain);
@@ -149,27 +146,27 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     );
 }
 
-fn assert_idle_network_stays_linked(duration: Duration, count: usize) {
-    let (mut net, bots) = tree(4, count);
+fn assert_idle_network_stays_linked(duration: Duration) {
+    let (mut net, bots) = tree(4, 7);
     net.enable_fast_mode();
     net.run_for(duration);
     for bot in &bots {
         assert_eq!(close_reasons(&net, *bot), []);
     }
-    net.publish(bots[count - 2], b"still here");
+    net.publish(bots[5], b"still here");
     net.run_for(SECOND);
-    assert_eq!(net.posts(bots[count / 2]).len(), 1);
+    assert_eq!(net.posts(bots[3]).len(), 1);
 }
 
 #[test]
 fn idle_network_stays_linked_for_two_hours() {
-    assert_idle_network_stays_linked(2 * 3600 * SECOND, small_or_full(2, 7));
+    assert_idle_network_stays_linked(2 * 3600 * SECOND);
 }
 
 #[test]
 #[ignore = "simulates every keepalive of a day; run by .ci/long"]
 fn idle_network_stays_linked_for_a_day() {
-    assert_idle_network_stays_linked(24 * 3600 * SECOND, 7);
+    assert_idle_network_stays_linked(24 * 3600 * SECOND);
 }
 
 #[test]
@@ -189,7 +186,7 @@ fn post_is_sent_only_after_incarnation_is_durable() {
 
 #[test]
 fn post_ids_stay_unique_across_crashes() {
-    for crash_after in (0..12).step_by(small_or_full(5, 1)) {
+    for crash_after in 0..12 {
         let (mut net, bots) = tree(6 + crash_after, 3);
         net.set_disk_latency(Duration::from_millis(4));
         let mut bodies = BTreeSet::new();
@@ -396,18 +393,17 @@ fn client_only_bot_dials_but_accepts_no_links() {
 
 #[test]
 fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
-    let (posts, bytes, interval_ms) = small_or_full((150, 40_000, 200), (6000, 1000, 5));
     let (mut net, bots) = tree(11, 7);
     net.enable_fast_mode();
     net.set_reads_paused(bots[2], bots[0], true);
     let mut requests = Vec::new();
-    for _ in 0..posts {
-        requests.extend(net.publish(bots[3], &vec![7; bytes]));
-        net.run_for(Duration::from_millis(interval_ms));
+    for _ in 0..6000 {
+        requests.extend(net.publish(bots[3], &[7; 1000]));
+        net.run_for(Duration::from_millis(5));
     }
     net.run_for(10 * SECOND);
     let published = succeeded(&net, bots[3], &requests) as u64;
-    assert_eq!(published, posts);
+    assert_eq!(published, 6000);
     assert!(
         close_reasons(&net, bots[0]).contains(&PeerError::Stalled.into()),
         "{:?}",
@@ -426,12 +422,11 @@ fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
 
 #[test]
 fn peer_that_reads_in_bursts_does_not_time_out() {
-    const TICKS: u64 = small_or_full(720, 6000);
     let (mut net, bots) = tree(14, 3);
     let mut requests = Vec::new();
     // Bot 1 reads for one second in nine, so keepalive responses are delayed behind the queued
     // posts.
-    for tick in 0..TICKS {
+    for tick in 0..6000 {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
         requests.extend(net.publish(bots[0], &[9; 3000]));
@@ -445,7 +440,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
     );
     let published = succeeded(&net, bots[0], &requests) as u64;
     let all: Vec<u64> = (1..=published).collect();
-    assert!(published > TICKS / 6, "{published}");
+    assert!(published > 1000, "{published}");
     assert_eq!(
         (
             seqs(&net, bots[1], net.id(bots[0])),
@@ -479,21 +474,19 @@ fn link_on_saturated_slow_network_does_not_time_out() {
 
 #[test]
 fn backpressure_propagates_to_publisher_without_losing_posts() {
-    const POSTS: usize = small_or_full(400, 1_000);
-    const AUTHOR: usize = small_or_full(2, 6);
-    let (mut net, bots) = tree(12, AUTHOR + 1);
+    let (mut net, bots) = tree(12, 7);
     net.set_latency(Duration::from_millis(200));
-    let requests: Vec<_> = (0..POSTS)
-        .filter_map(|_| net.publish(bots[AUTHOR], &[1; 4000]))
+    let requests: Vec<_> = (0..1_000)
+        .filter_map(|_| net.publish(bots[6], &[1; 4000]))
         .collect();
     net.run_for(SECOND / 10);
-    let accepted = succeeded(&net, bots[AUTHOR], &requests);
-    assert!((1..POSTS / 2).contains(&accepted), "{accepted}");
+    let accepted = succeeded(&net, bots[6], &requests);
+    assert!((1..500).contains(&accepted), "{accepted}");
     net.run_for(60 * SECOND);
-    assert_eq!(succeeded(&net, bots[AUTHOR], &requests), POSTS);
-    let all: Vec<u64> = (1..=POSTS as u64).collect();
-    for bot in &bots[..AUTHOR] {
-        assert_eq!(seqs(&net, *bot, net.id(bots[AUTHOR])), all);
+    assert_eq!(succeeded(&net, bots[6], &requests), 1_000);
+    let all: Vec<u64> = (1..=1_000).collect();
+    for bot in &bots[..6] {
+        assert_eq!(seqs(&net, *bot, net.id(bots[6])), all);
     }
     assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
 }
@@ -528,10 +521,7 @@ fn unreachable_peer_is_redialled_within_30_seconds() {
 
 #[test]
 fn overlay_merges_within_a_minute_after_long_partition() {
-    for (seed, count) in (0..)
-        .zip([2, 2, 3, 4, 6, 10, 16, 24])
-        .take(small_or_full(4, 8))
-    {
+    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 16, 24]) {
         let mut net = Network::new(seed);
         net.enable_fast_mode();
         let bots = net.open_fixed("test", count, move |options| {
@@ -553,11 +543,10 @@ fn overlay_merges_within_a_minute_after_long_partition() {
 fn congestion_on_all_links_of_a_ring_closes_no_link() {
     // More than the path, the send window and the high watermark of a link hold together.
     const POSTS: usize = 100;
-    const BOTS: usize = small_or_full(3, 6);
-    for seed in 0..small_or_full(1, 3) {
-        let (mut net, bots) = unlinked(200 + seed, BOTS);
-        for index in 0..BOTS {
-            net.dial(bots[index], bots[(index + 1) % BOTS]);
+    for seed in 0..3 {
+        let (mut net, bots) = unlinked(200 + seed, 6);
+        for index in 0..6 {
+            net.dial(bots[index], bots[(index + 1) % 6]);
         }
         net.run_for(5 * SECOND);
         // Fill all send queues during a partition.
@@ -574,7 +563,7 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
         net.run_for(30 * SECOND);
         assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
         let delivered: usize = bots.iter().map(|bot| net.posts(*bot).len()).sum();
-        assert_eq!(delivered, POSTS * BOTS * (BOTS - 1), "seed {seed}");
+        assert_eq!(delivered, POSTS * 6 * 5, "seed {seed}");
     }
 }
 
@@ -614,7 +603,6 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 20,000 posts a second")]
 fn flooding_member_does_not_delay_other_posts() {
     let (baseline, flooded) = (max_latency_millis(false), max_latency_millis(true));
     assert!(
@@ -625,14 +613,13 @@ fn flooding_member_does_not_delay_other_posts() {
 
 #[test]
 fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
-    const BOTS: usize = small_or_full(5, 12);
-    for seed in 0..small_or_full(1, 10) {
+    for seed in 0..10 {
         let mut net = Network::new(seed);
-        let all: Vec<BotId> = (0..BOTS)
+        let all: Vec<BotId> = (0..12)
             .map(|index| Network::identity_of(index).id())
             .collect();
-        let bots = net.open_fixed("test", BOTS, unadvertised);
-        for index in 1..BOTS {
+        let bots = net.open_fixed("test", 12, unadvertised);
+        for index in 1..12 {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(20 * SECOND);
@@ -644,7 +631,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         };
         let before: Vec<_> = bots.iter().map(|bot| versions(&net, *bot)).collect();
         assert!(before.iter().flatten().all(Option::is_some));
-        let paused: Vec<BotRef> = (0..BOTS)
+        let paused: Vec<BotRef> = (0..12)
             .filter(|index| (index * 7 + seed as usize).is_multiple_of(3))
             .map(|index| bots[index])
             .collect();
@@ -654,7 +641,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         for _ in 0..12 {
             net.run_for(100 * SECOND);
             for (bot, before) in bots.iter().zip(&before) {
-                assert_eq!(net.node(*bot).heads().members().len(), BOTS);
+                assert_eq!(net.node(*bot).heads().members().len(), 12);
                 assert!(
                     versions(&net, *bot)
                         .iter()
@@ -673,7 +660,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         };
         assert_eq!(
             bots.iter().map(fresh).collect::<Vec<_>>(),
-            [BOTS; BOTS],
+            [12; 12],
             "seed {seed}: all HEADs are fresh again"
         );
     }
@@ -718,7 +705,7 @@ fn bodies(net: &Network, bot: BotRef) -> Vec<u8> {
 
 #[test]
 fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
-    for crash_after in (0..12).step_by(small_or_full(5, 1)) {
+    for crash_after in 0..12 {
         let (mut net, bots) = unlinked(30 + crash_after, 2);
         net.set_disk_latency(Duration::from_millis(4));
         net.dial(bots[1], bots[0]);
@@ -751,7 +738,7 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
 
 #[test]
 fn missed_posts_are_delivered_before_new_ones() {
-    for seed in 0..small_or_full(1, 10) {
+    for seed in 0..10 {
         let (mut net, bots) = unlinked(50 + seed, 4);
         for index in 1..4 {
             net.dial(bots[index], bots[index - 1]);
@@ -797,7 +784,7 @@ fn replayed_post_is_not_redelivered_after_crash() {
     net.publish(author, b"the server moves today");
     net.run_for(5 * SECOND);
     net.crash(reader);
-    net.run_for(small_or_full(300, 3_600) * SECOND);
+    net.run_for(3_600 * SECOND);
     net.restart(reader);
     net.dial(reader, relay);
     net.run_for(30 * SECOND);
@@ -1013,11 +1000,7 @@ fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) 
 
 #[test]
 fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
-    let seconds = small_or_full(10, 30);
-    assert_eq!(
-        sustained_calls(seconds, |_| {}),
-        (100 * seconds as usize, 0)
-    );
+    assert_eq!(sustained_calls(30, |_| {}), (3_000, 0));
 }
 
 #[test]
@@ -1029,9 +1012,8 @@ fn configured_call_rate_refuses_further_calls_as_busy() {
 
 #[test]
 fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
-    const BURSTS: u32 = small_or_full(3, 8);
     let (mut net, bots) = unlinked(12, 2);
-    for second in 0..BURSTS {
+    for second in 0..8_u32 {
         for number in 0..1_000 {
             // Each post is as long as a chat message. Together they exceed a link's send window.
             let text = format!("{:<60}", second * 1_000 + number);
@@ -1055,5 +1037,5 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
         .iter()
         .map(|post| number(&post.body()))
         .collect();
-    assert_eq!(received, (0..BURSTS * 1_000).collect::<Vec<_>>());
+    assert_eq!(received, (0..8_000).collect::<Vec<_>>());
 }

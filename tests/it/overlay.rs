@@ -5,7 +5,6 @@ use std::time::Duration;
 use interbot::api::{self, Choice, Json, MemberRole, ProposedChange};
 use interbot::prelude::*;
 use interbot::sim::{AddressRoute, Attack, BotRef, Network, Sim};
-use interbot_testkit::small_or_full;
 
 use crate::sim_faults::{numbered, running};
 
@@ -89,7 +88,7 @@ fn honest_bots_converge_despite_churn_a_partition_and_a_malicious_member() {
         Attack::DataReplayer,
         Attack::HeadForger,
     ];
-    for (seed, &count) in (0..).zip(small_or_full(&[3][..], &[2, 3, 4, 6, 12, 20])) {
+    for (seed, count) in (0..).zip([2, 3, 4, 6, 12, 20]) {
         for attack in attacks {
             converge(seed, count, attack);
         }
@@ -112,10 +111,9 @@ fn community_of_300_bots_converges() {
 
 #[test]
 fn children_link_only_with_their_parent_while_it_can_be_reached() {
-    const BOTS: usize = small_or_full(4, 8);
     let mut net = Network::new(1);
     let hub = Network::identity_of(0).id();
-    let bots = net.open_fixed("test", BOTS, move |options| {
+    let bots = net.open_fixed("test", 8, move |options| {
         if options.name != "bot0" {
             options.parent = Some(hub);
             options.peers.push((hub, "0".into()));
@@ -128,13 +126,13 @@ fn children_link_only_with_their_parent_while_it_can_be_reached() {
         }
         write(&mut net, bots[1], format!("through the hub {round}"));
         net.run_for(SECOND);
-        assert_eq!(data(&mut net, bots[BOTS - 1]).entries, 2 * round - 1);
+        assert_eq!(data(&mut net, bots[7]).entries, 2 * round - 1);
 
         net.crash(bots[0]);
         net.run_for(5 * SECOND);
         write(&mut net, bots[1], format!("around the hub {round}"));
         net.run_for(SECOND);
-        assert_eq!(data(&mut net, bots[BOTS - 1]).entries, 2 * round);
+        assert_eq!(data(&mut net, bots[7]).entries, 2 * round);
         net.restart(bots[0]);
     }
 }
@@ -152,7 +150,7 @@ fn hub_mode_with_several_levels_is_a_tree_also_after_a_crash() {
             .peers
             .extend((index > 0).then(|| (id, parent(index).to_string())));
     });
-    for (round, &victim) in (1..).zip(&bots[..small_or_full(1, 3)]) {
+    for (round, &victim) in (1..).zip(&bots[..3]) {
         net.run_for(20 * MINUTE);
         for &child in &bots[1..] {
             assert!(
@@ -174,30 +172,28 @@ fn hub_mode_with_several_levels_is_a_tree_also_after_a_crash() {
 
 #[test]
 fn only_listener_accepts_a_link_from_every_member() {
-    const BOTS: usize = small_or_full(20, 60);
     let mut net = Network::new(1);
     net.enable_fast_mode();
-    let bots = net.open_fixed("test", BOTS, |options| {
+    let bots = net.open_fixed("test", 60, |options| {
         if options.name != "bot0" {
             options.addresses.clear();
             options.peers = vec![(Network::identity_of(0).id(), "0".into())];
         }
     });
     net.run_for(SECOND);
-    assert_eq!(net.peers(bots[0]).len(), BOTS - 1);
+    assert_eq!(net.peers(bots[0]).len(), 59);
 }
 
 #[test]
 fn bots_behind_nats_find_the_only_reachable_member_after_any_restart() {
-    const HOMES: usize = small_or_full(4, 15);
     let mut net = Network::new(1);
     net.enable_fast_mode();
-    for index in 1..=HOMES {
+    for index in 1..16 {
         net.set_route(index.to_string(), AddressRoute::Unreachable);
     }
     let server = net.open_founders(api::Rules::default(), 1, |_| {})[0];
     let mut homes = Vec::new();
-    for _ in 1..=HOMES {
+    for _ in 1..16 {
         let invitation = net.call(server, api::Invite::default());
         homes.push(net.open_joining(invitation.expect("the server can invite"), |_| {}));
         net.run_for(5 * SECOND);
@@ -208,13 +204,13 @@ fn bots_behind_nats_find_the_only_reachable_member_after_any_restart() {
         net.restart(bot);
         net.run_for(3 * SECOND);
         assert_eq!(net.peers(bot), [net.id(server)]);
-        assert!(net.dials(bot).len() <= HOMES);
+        assert!(net.dials(bot).len() <= 15);
     }
     net.stop(server);
     net.run_for(5 * MINUTE);
     net.restart(server);
     net.run_for(31 * SECOND);
-    assert_eq!(net.peers(server).len(), HOMES);
+    assert_eq!(net.peers(server).len(), 15);
 }
 
 #[test]
@@ -296,39 +292,30 @@ fn learner_delays_nothing<const N: usize>(attack: Attack, duration: Duration) {
 
 #[test]
 fn one_learner_cannot_cut_the_links_between_honest_bots() {
-    learner_delays_nothing::<5>(Attack::DataReplayer, small_or_full(5, 60) * MINUTE);
-    learner_delays_nothing::<{ small_or_full(4, 12) }>(
-        Attack::DataReplayer,
-        small_or_full(1, 20) * MINUTE,
-    );
+    learner_delays_nothing::<5>(Attack::DataReplayer, 60 * MINUTE);
+    learner_delays_nothing::<12>(Attack::DataReplayer, 20 * MINUTE);
 }
 
 #[test]
 fn learner_that_withholds_posts_and_heads_delays_neither_writes_nor_its_removal() {
-    learner_delays_nothing::<{ small_or_full(4, 8) }>(
-        Attack::SelectiveForwarder { drops_one_in: 1 },
-        small_or_full(3, 15) * MINUTE,
-    );
+    learner_delays_nothing::<8>(Attack::SelectiveForwarder { drops_one_in: 1 }, 15 * MINUTE);
 }
 
 #[test]
 fn learner_that_floods_delays_neither_writes_nor_its_removal() {
     let posts_per_second = 1_500;
-    learner_delays_nothing::<{ small_or_full(4, 5) }>(
-        Attack::Flooder { posts_per_second },
-        small_or_full(SECOND / 2, 5 * SECOND),
-    );
+    learner_delays_nothing::<5>(Attack::Flooder { posts_per_second }, 5 * SECOND);
 }
 
 #[test]
 fn member_that_hides_heads_and_posts_keeps_none_from_the_others() {
     let attack = Attack::SelectiveForwarder { drops_one_in: 1 };
-    let (mut net, mut bots) = community(1, small_or_full(5, 13), Some(attack));
+    let (mut net, mut bots) = community(1, 13, Some(attack));
     let attacker = bots.pop().expect("there is an attacker");
     for &bot in &bots {
         net.dial(attacker, bot);
     }
-    net.run_for(small_or_full(10, 30) * MINUTE);
+    net.run_for(30 * MINUTE);
     for (count, &author) in bots.iter().enumerate() {
         net.publish(author, b"0");
         net.run_for(SECOND);
@@ -337,16 +324,13 @@ fn member_that_hides_heads_and_posts_keeps_none_from_the_others() {
             assert_eq!(net.delivered_posts(bot).len(), expected);
         }
         let status = net.call(author, api::GetStatus::new());
-        assert_eq!(
-            status.expect("the bot is running").online_members,
-            bots.len() as u64 + 1
-        );
+        assert_eq!(status.expect("the bot is running").online_members, 13);
     }
 }
 
 #[test]
 fn founders_without_addresses_commit_their_first_block_at_once() {
-    for count in 2..=small_or_full(4, 7) {
+    for count in 2..=7 {
         let mut net = Network::new(1);
         // Each founder is given the addresses of those before it, and advertises none.
         let bots = net.open_founders(api::Rules::default(), count, |options| {

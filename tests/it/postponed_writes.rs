@@ -8,7 +8,6 @@ use std::time::Duration;
 use interbot::prelude::*;
 use interbot::sim::Sim;
 use interbot::{Action, Monitor, Output};
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -83,10 +82,7 @@ fn replica_commits_once_in_30_seconds_and_the_author_each_write() {
 
 #[test]
 fn many_or_large_entries_are_committed_in_batches_without_waiting() {
-    for (entries, length, commits) in small_or_full(
-        [(300, 10, 1), (20, 60_000, 1)],
-        [(1_100, 10, 4), (40, 60_000, 2)],
-    ) {
+    for (entries, length, commits) in [(1_100, 10, 4), (40, 60_000, 2)] {
         Sim::run(1, async |sim| {
             let ([ann, _], [_, at_bob]) = pair(&sim).await;
             for key in 0..entries {

@@ -11,7 +11,6 @@ use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::PostDelivery;
 use interbot::sim::{BotRef, Latency, Network, PathConfig};
 use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
-use interbot_testkit::small_or_full;
 
 use crate::unadvertised;
 
@@ -196,7 +195,7 @@ fn only_a_subscription_to_its_topic_makes_a_post_cost_a_write() {
 
 #[test]
 fn bot_that_was_stopped_briefly_receives_all_posts() {
-    for (count, bytes) in small_or_full([(300, 10), (10, 60_000)], [(3_000, 10), (50, 60_000)]) {
+    for (count, bytes) in [(3_000, 10), (50, 60_000)] {
         let (mut net, [hub, author, reader]) = star(7);
         net.stop(reader);
         publish(&mut net, author, count, bytes);
@@ -219,15 +218,14 @@ fn posts_beyond_catch_up_buffer_are_reported_as_gap() {
 
 #[test]
 fn crashed_bot_catches_up() {
-    const POSTS: usize = small_or_full(200, 1_000);
     // Without an earlier post, the reader has no cursor.
     for earlier in [0, 2] {
         let (mut net, [hub, author, reader]) = star(9);
         publish(&mut net, author, earlier, 10);
         net.crash(reader);
-        publish(&mut net, author, POSTS, 10);
+        publish(&mut net, author, 1_000, 10);
         restart(&mut net, reader, hub);
-        assert_eq!(delivered_and_skipped(&net, reader), (earlier + POSTS, 0));
+        assert_eq!(delivered_and_skipped(&net, reader), (earlier + 1_000, 0));
     }
 }
 
@@ -302,7 +300,7 @@ fn assert_prompt_delivery(net: &mut Network, author: BotRef, reader: BotRef, sec
 
 #[test]
 fn frozen_member_delays_no_other_and_catches_up() {
-    for &is_author_hub in small_or_full(&[false][..], &[false, true]) {
+    for is_author_hub in [false, true] {
         let (mut net, [hub, leaf, reader, frozen]) = star(11);
         net.pause(frozen, 40 * SECOND);
         assert_prompt_delivery(&mut net, if is_author_hub { hub } else { leaf }, reader, 45);
@@ -313,22 +311,17 @@ fn frozen_member_delays_no_other_and_catches_up() {
 
 #[test]
 fn slow_member_delays_no_other_and_learns_of_every_post() {
-    let (seconds, bytes_per_second) = small_or_full((40, 4_000), (200, 20_000));
-    let posts = 10 * seconds;
     let (mut net, [hub, author, reader, slow]) = star(12);
     let mut path = PathConfig::default();
-    path.bytes_per_second = Some(bytes_per_second);
+    path.bytes_per_second = Some(20_000);
     net.set_path(hub, slow, path);
     net.stop(slow);
     restart(&mut net, slow, hub);
-    assert_prompt_delivery(&mut net, author, reader, seconds);
+    assert_prompt_delivery(&mut net, author, reader, 200);
     net.run_for(900 * SECOND);
     let (delivered, skipped) = delivered_and_skipped(&net, slow);
-    assert!(
-        delivered as u64 > 3 * posts / 20 && skipped > 0,
-        "{delivered} delivered"
-    );
-    assert_eq!(delivered as u64 + skipped, posts);
+    assert!(delivered > 300 && skipped > 0, "{delivered} delivered");
+    assert_eq!(delivered as u64 + skipped, 2_000);
 }
 
 /// Creates a community whose bots choose their own links. The bandwidth is that of the last bot's.
@@ -351,10 +344,7 @@ fn graph<const N: usize>(seed: u64, bytes_per_second: Option<u32>) -> (Network, 
 
 #[test]
 fn posts_of_many_authors_cross_few_redundant_links() {
-    const BOTS: usize = small_or_full(8, 16);
-    const POSTS: u64 = small_or_full(32, 160);
-    const READERS: u64 = BOTS as u64 - 1;
-    let (mut net, bots) = graph::<BOTS>(15, None);
+    let (mut net, bots) = graph::<16>(15, None);
     let mut round = |posts: usize| {
         for author in bots.iter().cycle().take(posts) {
             net.publish(*author, b"1");
@@ -368,10 +358,10 @@ fn posts_of_many_authors_cross_few_redundant_links() {
             stats.iter().map(|stats| stats.duplicates).sum::<u64>(),
         )
     };
-    let ((_, before), (posts, after)) = (round(BOTS), round(POSTS as usize));
-    assert_eq!(posts, (BOTS as u64 + POSTS) * READERS);
+    let ((_, before), (posts, after)) = (round(16), round(160));
+    assert_eq!(posts, 176 * 15);
     // Flooding would cause about six duplicates per delivery.
-    assert!(after - before < POSTS * READERS / 4, "{before}, {after}");
+    assert!(after - before < 160 * 15 / 4, "{before}, {after}");
 }
 
 /// Saturated links differ in their delay by more than the reorder timeout, so a post can be
@@ -389,7 +379,6 @@ fn posts_of_an_author_that_saturates_several_slow_links_are_delivered_or_reporte
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 12 MB of posts among six bots")]
 fn slow_and_frozen_neighbours_do_not_stall_an_author() {
     let (mut net, [author, reader, frozen, _, _, slow]) = graph(17, Some(8_000));
     for number in 0..1_550 {

@@ -233,13 +233,11 @@ fn idle_megabytes_per_day(are_voters: bool) -> f64 {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 30 bots")]
 fn idle_bot_among_30_sends_under_15_mb_per_day() {
     assert!(idle_megabytes_per_day(false) < 15.0);
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 30 voters")]
 fn idle_voter_among_30_voters_sends_under_30_mb_per_day() {
     assert!(idle_megabytes_per_day(true) < 30.0);
 }

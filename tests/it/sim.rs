@@ -11,7 +11,6 @@ use interbot::internal::protocol::broadcast::Post;
 use interbot::link::{CloseCode, CloseReason, PeerError, Side};
 use interbot::sim::{Attack, BotRef, FaultPoint, Network, PathConfig, RestartOutcome};
 use interbot::{Action, BotId, Instant, Monitor, Options, Output};
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -336,12 +335,11 @@ fn selective_forwarding_adversary_drops_posts_it_should_relay() {
 
 #[test]
 fn flooder_is_rate_limited() {
-    const SECONDS: u32 = small_or_full(22, 65);
     let mut net = Network::new(12);
     net.enable_fast_mode();
     let attack = |index| {
         (index == 2).then_some(Attack::Flooder {
-            posts_per_second: small_or_full(300, 5_000),
+            posts_per_second: 5_000,
         })
     };
     let bots = net.open_fixed_with("test", 3, attack, |options| {
@@ -351,17 +349,15 @@ fn flooder_is_rate_limited() {
     });
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
-    net.run_for(SECONDS * SECOND);
+    net.run_for(65 * SECOND);
     net.publish(bots[1], b"mine");
     net.run_for(SECOND);
     let posts = net.posts(bots[0]);
     assert!(posts.iter().any(|post| post.id().author == net.id(bots[1])));
     // The author's own limit drops half of what the link lets through.
     let read = posts.len() as u64 + net.node(bots[0]).stats().broadcast.rate_limited;
-    let allowed = u64::from(SECONDS) * 100;
-    assert!((allowed - 500..allowed + 800).contains(&read), "{read}");
-    let periods = SECONDS as usize / 10 + 2;
-    assert!(posts.len() <= periods * 500, "{}", posts.len());
+    assert!((60 * 100..66 * 100 + 700).contains(&read), "{read}");
+    assert!(posts.len() <= 8 * 500, "{}", posts.len());
 }
 
 #[test]
@@ -523,7 +519,7 @@ fn non_member_is_refused_and_its_posts_are_dropped() {
 #[test]
 fn mutual_dials_leave_one_link_per_pair_after_faults() {
     let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
-    for seed in 0..small_or_full(3, 10) {
+    for seed in 0..10 {
         let mut net = Network::new(200 + seed);
         let bots = net.open_fixed("test", 3, unlisted);
         for (from, to) in pairs {
@@ -566,10 +562,10 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
     }
 }
 
-/// Runs nine honest bots and the given adversaries for some minutes, with a self-organising overlay
+/// Runs nine honest bots and the given adversaries for five minutes, with a self-organising overlay
 /// and a steady stream of posts, and asserts that every honest bot has delivered all of them.
 fn run_overlay(adversaries: &[Attack]) -> Network {
-    const POSTS: usize = small_or_full(9, 300);
+    const POSTS: usize = 300;
     let mut net = Network::new(1);
     net.enable_fast_mode();
     let attack = |index: usize| Some(adversaries[index.checked_sub(9)?]);
@@ -577,7 +573,7 @@ fn run_overlay(adversaries: &[Attack]) -> Network {
     for (index, adversary) in bots[9..].iter().enumerate() {
         net.dial(*adversary, bots[index + 1]);
     }
-    net.run_for(small_or_full(30, 120) * SECOND);
+    net.run_for(120 * SECOND);
     if let [Attack::DuplicateIdentity { .. }] = adversaries {
         // A clone starts later than its original.
         net.restart(bots[9]);
@@ -638,7 +634,6 @@ fn bot_is_notified_if_another_bot_uses_its_identity_key() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 25 bots for two hours")]
 fn idle_overlay_rarely_opens_new_links() {
     let mut net = Network::new(1);
     net.enable_fast_mode();

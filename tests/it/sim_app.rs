@@ -9,7 +9,6 @@ use interbot::prelude::*;
 use interbot::sim::{
     Backup, Fault, FaultPoint, Script, ScriptAction, ScriptStep, Sim, SimFailure, strategies,
 };
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -377,7 +376,7 @@ fn script_settles_after_a_write_with_a_fast_clock() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(2, 16)))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn bots_converge_after_any_faults(

@@ -1,12 +1,10 @@
-//! Communities under one kind of fault or attack at a time. At the full size, most have a dozen
-//! bots or more.
+//! Communities of a dozen bots and more, under one kind of fault or attack at a time.
 //!
 //! The simulator checks the invariants. These tests add what holds only for their kind of fault,
 //! which is mostly that no post is lost.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,22 +12,12 @@ use interbot::prelude::*;
 use interbot::sim::{
     Attack, Fault, FaultPoint, Latency, Network, PathConfig, Script, Sim, strategies,
 };
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// The number of scripts for each kind of fault.
-const CASES: u32 = small_or_full(1, 4);
-const SEEDS: RangeInclusive<u64> = 1..=small_or_full(1, 2);
-
 const NEVER_SUBSCRIBES: usize = 0;
 const SUBSCRIBES_LATE: usize = 2;
-
-/// Returns the number of bots in a community that has `full` of them at the full size.
-const fn size(full: usize) -> usize {
-    small_or_full(4, full)
-}
 
 fn id_of(index: usize) -> BotId {
     Network::identity_of(index).id()
@@ -198,7 +186,7 @@ fn slow_disks(sim: &Sim) {
 
 #[test]
 fn bots_recover_from_crashes_at_every_fault_point() {
-    play::<{ size(12) }>(CASES, Delivery::BestEffort, crash(), slow_disks);
+    play::<12>(4, Delivery::BestEffort, crash(), slow_disks);
 }
 
 #[test]
@@ -208,8 +196,8 @@ fn bots_rejoin_from_their_stored_state_after_restarts() {
             options.peers.clear();
         });
     };
-    play::<{ size(12) }>(
-        CASES,
+    play::<12>(
+        4,
         Delivery::BestEffort,
         Just(Fault::Restart),
         forget_addresses,
@@ -219,19 +207,19 @@ fn bots_rejoin_from_their_stored_state_after_restarts() {
 #[test]
 fn bots_recover_from_partitions() {
     let faults = prop_oneof![3 => Just(Fault::Partition), 1 => Just(Fault::Heal)];
-    play::<{ size(12) }>(CASES, Delivery::BestEffort, faults, |_| {});
+    play::<12>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn bots_recover_from_one_way_partitions() {
     let block = any::<u8>().prop_map(|from| Fault::Block { from });
     let faults = prop_oneof![3 => block, 3 => Just(Fault::BlockInbound), 1 => Just(Fault::Heal)];
-    play::<{ size(16) }>(CASES, Delivery::BestEffort, faults, |_| {});
+    play::<16>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn overlay_recovers_from_suspended_hosts() {
-    play::<{ size(16) }>(CASES, Delivery::BestEffort, pause(), |_| {});
+    play::<16>(4, Delivery::BestEffort, pause(), |_| {});
 }
 
 #[test]
@@ -248,30 +236,25 @@ fn bots_recover_from_clocks_that_jump_and_drift() {
     };
     let long_tail =
         |sim: &Sim| sim.with_network(|net| net.set_default_path(PathConfig::new(latency)));
-    play::<{ size(10) }>(CASES, Delivery::BestEffort, faults, long_tail);
+    play::<10>(4, Delivery::BestEffort, faults, long_tail);
 }
 
 #[test]
 fn bots_recover_from_restarts_with_wrong_wall_clocks() {
     let offset = any::<i16>().prop_map(|seconds| Fault::SetClockOffset { seconds });
     let faults = prop_oneof![2 => offset, 1 => crash()];
-    play::<{ size(12) }>(CASES, Delivery::BestEffort, faults, |_| {});
+    play::<12>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn reset_connections_lose_no_post() {
     let faults = Just(Fault::ResetConnections);
-    play::<{ size(16) }>(CASES, Delivery::Complete, faults, |_| {});
+    play::<16>(4, Delivery::Complete, faults, |_| {});
 }
 
 #[test]
 fn invariants_hold_under_any_faults() {
-    play::<{ size(6) }>(
-        small_or_full(2, 24),
-        Delivery::BestEffort,
-        strategies::any_fault(),
-        |_| {},
-    );
+    play::<6>(24, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
 #[test]
@@ -280,12 +263,11 @@ fn invariants_hold_under_many_more_faults() {
     play::<8>(1_000, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
-/// Lets the running bots take turns to publish posts for a minute.
+/// Lets the running bots take turns to publish one post per second for a minute.
 async fn publish_for_a_minute(sim: &Sim, posts: &Posts) {
-    const POSTS: u32 = small_or_full(10, 60);
-    for bot in running(sim).into_iter().cycle().take(POSTS as usize) {
+    for bot in running(sim).into_iter().cycle().take(60) {
         assert_eq!(posts.clone().publish(bot).await, Ok(()));
-        sim.sleep(MINUTE / POSTS).await;
+        sim.sleep(MINUTE / 60).await;
     }
 }
 
@@ -293,7 +275,7 @@ async fn publish_for_a_minute(sim: &Sim, posts: &Posts) {
 fn bots_that_start_together_lose_no_post() {
     Sim::run(1, async |sim| {
         let posts = Posts::subscribe(&sim);
-        numbered::<{ size(15) }>(&sim, false).await;
+        numbered::<15>(&sim, false).await;
         publish_for_a_minute(&sim, &posts).await;
         posts.assert_complete(&sim);
         posts.assert_recovered(&sim).await;
@@ -302,7 +284,7 @@ fn bots_that_start_together_lose_no_post() {
 
 /// Crashes all but `survivors` of `N` bots for good, in the middle of a stream of posts.
 fn mass_crash<const N: usize>(survivors: usize, delivery: Delivery) {
-    for seed in SEEDS {
+    for seed in 1..=2 {
         Sim::run(seed, async |sim| {
             let posts = community::<N>(&sim).await;
             publish_for_a_minute(&sim, &posts).await;
@@ -322,31 +304,25 @@ fn mass_crash<const N: usize>(survivors: usize, delivery: Delivery) {
 
 #[test]
 fn survivors_lose_no_post_when_a_third_of_the_bots_crash() {
-    mass_crash::<{ small_or_full(6, 18) }>(small_or_full(4, 12), Delivery::Complete);
+    mass_crash::<18>(12, Delivery::Complete);
 }
 
 #[test]
 fn survivors_reconnect_when_half_of_the_bots_crash() {
-    mass_crash::<{ small_or_full(6, 20) }>(small_or_full(3, 10), Delivery::BestEffort);
+    mass_crash::<20>(10, Delivery::BestEffort);
 }
 
 #[test]
 fn survivors_reconnect_when_four_fifths_of_the_bots_crash() {
-    mass_crash::<{ small_or_full(10, 30) }>(small_or_full(2, 6), Delivery::BestEffort);
+    mass_crash::<30>(6, Delivery::BestEffort);
 }
 
-/// Asserts that no honest post is lost if each of `attacks` is carried out by one of `N` bots.
+/// Asserts that no honest post is lost if every third of `N` bots carries out one of `attacks`.
 fn withstand<const N: usize>(attacks: &[Attack]) {
-    for seed in SEEDS {
+    for seed in 1..=2 {
         Sim::run(seed, async |sim| {
             let posts = community::<N>(&sim).await;
-            for (bot, attack) in sim
-                .bots()
-                .iter()
-                .skip(2)
-                .step_by(small_or_full(1, 3))
-                .zip(attacks)
-            {
+            for (bot, attack) in sim.bots().iter().skip(2).step_by(3).zip(attacks) {
                 sim.corrupt(bot, *attack);
             }
             sim.settle().await;
@@ -364,32 +340,29 @@ fn forged_heads_and_sybil_dials_lose_no_post() {
         Attack::HeadForger,
         Attack::ClockOffset { days: 2 },
         Attack::ClockOffset { days: -700 },
-        Attack::Sybil {
-            links: small_or_full(1, 5),
-        },
+        Attack::Sybil { links: 5 },
     ];
-    withstand::<{ small_or_full(7, 15) }>(&attacks);
+    withstand::<15>(&attacks);
 }
 
 #[test]
 fn neighbours_that_withhold_posts_lose_none() {
-    withstand::<{ small_or_full(5, 16) }>(&[Attack::SelectiveForwarder { drops_one_in: 3 }; 2]);
+    withstand::<16>(&[Attack::SelectiveForwarder { drops_one_in: 3 }; 2]);
 }
 
 #[test]
 fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
-    const RATE: u32 = small_or_full(10, 50);
     Sim::run(1, async |sim| {
         sim.configure(|options| {
-            options.limits.link_message_rate.per_second = RATE;
+            options.limits.link_message_rate.per_second = 50;
             options.limits.link_message_rate.burst = 100;
         });
         let posts = Posts::subscribe(&sim);
-        let bots = numbered::<{ small_or_full(3, 8) }>(&sim, false).await;
+        let bots = numbered::<8>(&sim, false).await;
         sim.corrupt(
-            &bots[bots.len() - 1],
+            &bots[7],
             Attack::Flooder {
-                posts_per_second: 10 * RATE,
+                posts_per_second: 500,
             },
         );
         sim.sleep(MINUTE / 2).await;
@@ -402,18 +375,17 @@ fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
 #[test]
 fn equivocated_and_replayed_posts_are_delivered_once_despite_crashes() {
     Sim::run(1, async |sim| {
-        let posts = community::<{ size(12) }>(&sim).await;
+        let posts = community::<12>(&sim).await;
         let bots = sim.bots();
-        let replayer = &bots[bots.len() - 1];
         sim.corrupt(&bots[1], Attack::Equivocator);
-        sim.corrupt(replayer, Attack::Replayer);
-        for victim in &bots[2..small_or_full(3, 5)] {
+        sim.corrupt(&bots[11], Attack::Replayer);
+        for victim in &bots[2..5] {
             sim.settle().await;
             sim.with_network(|net| net.publish(interbot::sim::BotRef::from_index(1), b"two faces"));
             publish_for_a_minute(&sim, &posts).await;
             sim.restart(victim).await;
         }
-        sim.crash(replayer);
+        sim.crash(&bots[11]);
         posts.assert_recovered(&sim).await;
     });
 }

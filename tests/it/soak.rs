@@ -19,7 +19,6 @@ use std::time::Duration;
 use interbot::api::{Choice, MemberStatus, ProposalSubject, ProposedChange, Rules};
 use interbot::prelude::*;
 use interbot::sim::{Attack, Fault, FaultPoint, Sim, strategies};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
@@ -548,8 +547,8 @@ fn soak<const FOUNDERS: usize>(episodes: usize, seeds: RangeInclusive<u64>) {
 }
 
 #[test]
-fn founders_survive_a_series_of_mishaps() {
-    soak::<{ small_or_full(4, 7) }>(small_or_full(2, 15), 1..=1);
+fn seven_founders_survive_15_mishaps() {
+    soak::<7>(15, 1..=1);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use interbot::api::{self, ProposedChange};
 use interbot::prelude::*;
 use interbot::sim::Sim;
 use interbot::{StorageItem, UnixMillis};
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -39,16 +38,15 @@ fn stored_bytes(sim: &Sim) -> [usize; 2] {
 
 #[test]
 fn earlier_values_are_read_from_storage_after_a_restart() {
-    const KEYS: u64 = small_or_full(40, 400);
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         // The first value is a blob.
         let values = ["long".repeat(500), "b".into(), "c".into(), "d".into()];
         for value in &values {
-            write(&ann, 0..KEYS, value).await;
+            write(&ann, 0..400, value).await;
         }
         let ann = sim.restart(&ann).await;
-        for key in ["0", &(KEYS - 1).to_string()] {
+        for key in ["0", "399"] {
             let history = ann.map::<String>("bulk").history(key).await.unwrap();
             let found = history.into_iter().rev();
             let found = found.map(|revision| revision.unwrap().entry.unwrap().value);
@@ -59,7 +57,6 @@ fn earlier_values_are_read_from_storage_after_a_restart() {
 
 #[test]
 fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
-    const FLOOD: u64 = small_or_full(520, 2_000);
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         let invite = api::Invite::new().with_role(api::InvitedRole::Learner);
@@ -68,9 +65,9 @@ fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
         mallory.ready().await.unwrap();
         write(&ann, 0..1, "true").await;
         sim.sleep(SECOND).await;
-        write(&mallory, 0..FLOOD, &"x".repeat(1_000)).await;
+        write(&mallory, 0..2_000, &"x".repeat(1_000)).await;
         sim.sleep(10 * SECOND).await;
-        assert!(stored_bytes(&sim)[0] > 1_000 * FLOOD as usize);
+        assert!(stored_bytes(&sim)[0] > 2_000_000);
 
         let removal = ProposedChange::remove("mallory", Some(UnixMillis(0)));
         ann.propose(removal, "flood").await.unwrap();
@@ -78,14 +75,14 @@ fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
         let ann = sim.restart(&ann).await;
         let [loaded, on_demand] = stored_bytes(&sim);
         assert!(
-            loaded < 400_000 && on_demand > 1_000 * FLOOD as usize - 400_000,
+            loaded < 400_000 && on_demand > 1_600_000,
             "{loaded}, {on_demand}"
         );
 
         let purge = |member: String| ann.request(api::PurgeHistory::new(member));
         let unknown = purge("nobody".into()).await.unwrap_err();
         assert_eq!(unknown.kind, api::ErrorKind::NotFound);
-        for expected in [FLOOD, 0] {
+        for expected in [2_000, 0] {
             assert_eq!(purge("mallory".into()).await.unwrap().entries, expected);
         }
         assert!(matches!(stored_bytes(&sim), [..1_000, 0]));
@@ -155,7 +152,7 @@ fn check_pair(writer: usize, keys: u64, values: &[&str]) {
 
 #[test]
 fn online_replica_keeps_up_with_a_bulk_write() {
-    check_pair(0, small_or_full(4_000, 60_000), &["a"]);
+    check_pair(0, 60_000, &["a"]);
 }
 
 /// Which end initiates a session can depend on the ids, and on the numbers of entries.

@@ -45,7 +45,6 @@ fn code_blocks(info: &str) -> Vec<&'static str> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs many runs to shrink a script")]
 fn property_test_finds_lost_update_and_shrinks_it_to_two_lines() {
     let config = Config {
         failure_persistence: None,

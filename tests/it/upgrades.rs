@@ -9,7 +9,6 @@ use interbot::api::{
 };
 use interbot::client::Bot;
 use interbot::sim::Sim;
-use interbot_testkit::small_or_full;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -105,7 +104,7 @@ async fn writes(bot: &Bot) -> u64 {
 
 #[test]
 fn old_voter_is_warned_then_outdated_and_votes_again_after_its_upgrade() {
-    for seed in 0..small_or_full(1, 4) {
+    for seed in 0..4 {
         Sim::run(seed, async |sim| {
             let [ann, bob, old] = sim.community(["ann", "bob", "old"]).await;
             let (ann, bob) = (upgrade(&sim, &ann).await, upgrade(&sim, &bob).await);
@@ -190,7 +189,7 @@ fn outdated_bot_refuses_a_call_to_another_member_with_the_advice_to_upgrade() {
 
 #[test]
 fn writes_of_a_bot_that_was_offline_and_then_outdated_merge_after_its_upgrade() {
-    for &clock_offset_ms in small_or_full(&[86_400_000][..], &[0, -86_400_000, 86_400_000]) {
+    for clock_offset_ms in [0, -86_400_000, 86_400_000] {
         Sim::run(1, async |sim| {
             let ann = upgrade(&sim, &sim.create("ann").await).await;
             let old = admit(&sim, "old", &ann, InvitedRole::Learner).await;
@@ -230,7 +229,7 @@ fn writes_of_a_bot_that_was_offline_and_then_outdated_merge_after_its_upgrade() 
 #[test]
 fn outdated_bot_passes_the_amendment_on_and_nothing_else() {
     for role in [InvitedRole::Learner, InvitedRole::Reader] {
-        for &dialler in small_or_full(&["mallory"][..], &["old", "mallory"]) {
+        for dialler in ["old", "mallory"] {
             Sim::run(1, async |sim| {
                 let ann = upgrade(&sim, &sim.create("ann").await).await;
                 sim.configure(move |options| options.addresses.retain(|_| options.name != dialler));
@@ -258,12 +257,11 @@ fn outdated_bot_passes_the_amendment_on_and_nothing_else() {
 
 #[test]
 fn old_applicant_is_told_to_upgrade_and_then_joins_with_the_same_invitation() {
-    let roles = [
+    for role in [
         InvitedRole::Voter,
         InvitedRole::Learner,
         InvitedRole::Reader,
-    ];
-    for role in roles.into_iter().take(small_or_full(1, 3)) {
+    ] {
         // The invitation's checkpoint is before, at or after the amendment.
         for invited_at in 0..3 {
             Sim::run(1, async |sim| {

@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{CryptoProvider, RustCrypto};
@@ -365,8 +364,7 @@ fn messages_match_vectors() {
 proptest::proptest! {
     #[test]
     fn mutated_message_is_rejected_or_round_trips(which in 0_usize..24, offset: usize, byte: u8) {
-        static MESSAGES: LazyLock<Vec<(&str, ClusterMessage)>> = LazyLock::new(messages);
-        let (_, message) = &MESSAGES[which];
+        let (_, message) = &messages()[which];
         let mut bytes = message.encode().to_vec();
         let offset = offset % bytes.len();
         bytes[offset] = byte;

@@ -88,7 +88,7 @@ mod tests {
         let (path, identity) = (dir.path().join("key"), Identity::from_seed([7; 32]));
         write_key(&path, &identity).unwrap();
         let original = fs::read(&path).unwrap();
-        for bit in (0..original.len() * 8).step_by(interbot_testkit::small_or_full(7, 1)) {
+        for bit in 0..original.len() * 8 {
             let mut damaged = original.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, damaged).unwrap();

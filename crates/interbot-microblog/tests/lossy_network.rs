@@ -20,7 +20,6 @@ use interbot_microblog::{
     BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog,
 };
 use interbot_testkit::network::{Input, Simulation, TestNetwork};
-use interbot_testkit::small_or_full;
 
 use rendezvous::Rendezvous;
 
@@ -297,7 +296,7 @@ fn texts(numbers: std::ops::Range<usize>) -> Vec<String> {
 
 #[test]
 fn peers_sync_over_lossy_network() {
-    for seed in 0..small_or_full(1, 8) {
+    for seed in 0..8 {
         let bad = Conditions {
             latency_ms: 5..=300,
             loss_percent: 20,
@@ -337,7 +336,7 @@ fn peers_behind_nat_sync_after_hole_punching() {
             texts(0..5),
             "peers behind NAT: {behind:?}"
         );
-        net.run_for(Duration::from_secs(small_or_full(6, 65) * 60));
+        net.run_for(Duration::from_secs(65 * 60));
         net.publish(2, texts(5..6));
         net.run_for(net.poll_interval + Duration::from_secs(5));
         assert_eq!(net.delivered(1, 2), texts(0..6));
@@ -349,33 +348,31 @@ fn peers_behind_nat_sync_after_hole_punching() {
 }
 
 #[test]
-fn syncing_one_new_post_after_thousands_costs_five_datagrams() {
-    let (count, inner_nodes) = small_or_full((2_000, 63 + 2 + 1), (10_000, 313 + 10 + 1));
+fn syncing_one_new_post_after_ten_thousand_costs_five_datagrams() {
     let mut net = BlogNetwork::new(1, RELIABLE);
     net.start_peer(1, key(1), Vec::new(), &[]);
-    net.publish(1, texts(0..count));
+    net.publish(1, texts(0..10_000));
     net.start_peer(2, key(2), Vec::new(), &[1]);
     net.run_for(Duration::from_secs(120));
-    assert_eq!(net.delivered(2, 1), texts(0..count));
-    // Expect the posts, three levels of inner nodes, the `HelloReply`, and one `Root` per poll.
+    assert_eq!(net.delivered(2, 1), texts(0..10_000));
+    // Expect 10,000 posts, three levels of inner nodes, the `HelloReply`, and one `Root` per poll.
     let received = std::mem::take(&mut net.peers.get_mut(&2).unwrap().received);
-    let least = count + inner_nodes + 1;
-    assert!((least..least + 10).contains(&received), "{received}");
+    assert!((10_325..10_335).contains(&received), "{received}");
 
     net.run_for(Duration::from_secs(300));
     let quiet = std::mem::take(&mut net.peers.get_mut(&2).unwrap().received);
     assert_eq!(quiet, 10, "each idle poll costs one reply");
-    net.publish(1, texts(count..count + 1));
+    net.publish(1, texts(10_000..10_001));
     net.run_for(Duration::from_secs(30));
-    assert_eq!(net.delivered(2, 1).len(), count + 1);
+    assert_eq!(net.delivered(2, 1).len(), 10_001);
     assert_eq!(net.peers[&2].received, 5);
 
     // A restart from the stored items does not fetch old nodes again.
     let persisted = net.stop_peer(2).persisted;
-    net.publish(1, texts(count + 1..count + 2));
+    net.publish(1, texts(10_001..10_002));
     net.start_peer(2, key(2), persisted, &[1]);
     net.run_for(Duration::from_secs(20));
-    assert_eq!(net.delivered(2, 1), texts(count + 1..count + 2));
+    assert_eq!(net.delivered(2, 1), texts(10_001..10_002));
     assert_eq!(net.peers[&2].received, 6, "one more for the HelloReply");
 }
 
@@ -520,16 +517,16 @@ fn sync_progresses_while_tree_grows_faster_than_it_is_read() {
     };
     let mut net = BlogNetwork::new(1, slow);
     net.start_peer(1, key(1), Vec::new(), &[]);
-    let (mut count, seconds) = small_or_full((200, 30), (2_000, 300));
-    net.publish(1, texts(0..count));
+    net.publish(1, texts(0..2_000));
     net.start_peer(2, key(2), Vec::new(), &[1]);
-    for _ in 0..seconds {
+    let mut count = 2_000;
+    for _ in 0..300 {
         net.publish(1, texts(count..count + 60));
         count += 60;
         net.run_for(Duration::from_secs(1));
     }
     let meanwhile = net.delivered(2, 1).len();
-    assert!(meanwhile > seconds * 10 / 3, "{meanwhile}");
+    assert!(meanwhile > 1_000, "{meanwhile}");
     net.run_for(Duration::from_secs(1_200));
     assert_eq!(net.delivered(2, 1), texts(0..count));
     let root = net.peers[&1].blog.root();

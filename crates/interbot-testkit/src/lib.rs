@@ -5,9 +5,6 @@
 
 pub mod citations;
 pub mod network;
-mod size;
 #[cfg(unix)]
 pub mod timing;
 pub mod vectors;
-
-pub use size::small_or_full;

@@ -6,8 +6,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use interbot_testkit::small_or_full;
-
 use super::Invariant::{self, *};
 use crate::api::{self, Checkpoint, Choice, Json, ProposedChange, RequestId};
 use crate::client::Bot;
@@ -494,15 +492,10 @@ fn missing_block_is_found() {
 
 #[test]
 fn excess_links_are_found() {
-    let names: [_; small_or_full(19, 36)] = core::array::from_fn(|index| index.to_string());
+    let names: [_; 36] = core::array::from_fn(|index| index.to_string());
     let result = Sim::try_run(1, async |sim| {
-        let bots = sim
-            .fixed_community(names.each_ref().map(|name| &**name))
+        sim.fixed_community(names.each_ref().map(|name| &**name))
             .await;
-        // Among few bots, the first exceeds the limit only if it also dials its inbound peers.
-        if small_or_full(true, false) {
-            sim.reset_connections(&bots[0]);
-        }
         // The checker does not learn that these links were asked for.
         intercept(&sim, is_request, |net| {
             for bot in net.bots().skip(1) {

@@ -1,7 +1,6 @@
 //! A bot redates its entries only if somebody confirms its clock (E-7.1).
 
 use interbot::api::{self, ErrorKind};
-use interbot_testkit::small_or_full;
 
 use super::*;
 
@@ -215,17 +214,16 @@ fn clock_that_is_set_wrong_during_a_run_causes_a_warning_at_once() {
     });
 }
 
-/// Returns the bytes that three bots send in the second of two periods in which Ann writes a new
-/// key every minute, with a clock that is ahead by `offset`.
+/// Returns the bytes that three bots send in the fourth to sixth hour in which Ann writes a new key
+/// every minute, with a clock that is ahead by `offset`.
 fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
-    const PERIOD_MINUTES: u32 = small_or_full(30, 180);
     Sim::run(1, async |sim| {
         let bots = sim.community(["ann", "bob", "cleo"]).await;
         let [ann, bob, cleo] = &bots;
         sim.set_clock_offset(ann, ahead(offset));
         let mut totals = Vec::new();
-        for start in [0, PERIOD_MINUTES] {
-            for minute in start..start + PERIOD_MINUTES {
+        for hours in [0..3, 3..6] {
+            for minute in 60 * hours.start..60 * hours.end {
                 put(ann, &minute.to_string(), "seen").await;
                 sim.sleep(MINUTE).await;
             }
@@ -244,8 +242,7 @@ fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
         let warning = ann.status().await.unwrap().clock_warning;
         assert_eq!(warning.is_some(), !offset.is_zero());
         for bot in [bob, cleo] {
-            let value = get(bot, &PERIOD_MINUTES.to_string()).await;
-            assert_eq!(value.is_some(), offset <= 2 * HOUR);
+            assert_eq!(get(bot, "180").await.is_some(), offset <= 2 * HOUR);
             let status = bot.status().await.unwrap();
             assert_eq!(
                 (status.data.phase, status.clock_warning),
@@ -259,7 +256,7 @@ fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
 #[test]
 fn clock_that_stays_fast_is_reported_and_causes_little_traffic() {
     let usual = traffic_with_clock_ahead_by(Duration::ZERO);
-    for &offset in small_or_full(&[365 * DAY][..], &[2 * HOUR, 365 * DAY]) {
+    for offset in [2 * HOUR, 365 * DAY] {
         let bytes = traffic_with_clock_ahead_by(offset);
         println!("{offset:?}: {bytes} bytes instead of {usual}");
         assert!(

@@ -3,7 +3,6 @@
 use interbot::api::{self, ErrorKind, ProposedChange, WarningKind};
 use interbot::client::ClaimOutcome;
 use interbot::sim::Backup;
-use interbot_testkit::small_or_full;
 
 use super::*;
 
@@ -229,13 +228,12 @@ fn lone_bot_folds_its_counters_after_an_hour_unless_it_is_paused() {
 #[test]
 fn backup_with_redated_entries_reverts_no_later_write() {
     // The versions of the redated entries stay in the future for two hours.
-    let cases = [
+    for (is_marked, delay) in [
         (true, MINUTE),
         (false, MINUTE),
         (true, 3 * HOUR),
         (false, 3 * HOUR),
-    ];
-    for (is_marked, delay) in cases.into_iter().take(small_or_full(1, 4)) {
+    ] {
         Sim::run(1, async |sim| {
             let [ann, bob] = sim.community(["ann", "bob"]).await;
             sim.set_clock_offset(&ann, ahead(2 * HOUR));

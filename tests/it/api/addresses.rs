@@ -5,7 +5,6 @@ use std::time::Duration;
 use interbot::api::{self, ErrorKind, Event, LinkState};
 use interbot::sim::AddressRoute;
 use interbot::{Input, LinkPath, Start};
-use interbot_testkit::small_or_full;
 
 use super::harness::*;
 
@@ -230,8 +229,7 @@ fn pinned_member_that_has_moved_is_dialled_at_its_signed_address() {
 #[test]
 fn link_is_back_within_23_s_of_an_address_change_at_either_end() {
     for (mover, is_pinned, idle_s) in [ANN, BOB].into_iter().flat_map(|mover| {
-        (0..small_or_full(1, 10))
-            .flat_map(move |idle_s| [(mover, false, idle_s), (mover, true, idle_s)])
+        (0..10).flat_map(move |idle_s| [(mover, false, idle_s), (mover, true, idle_s)])
     }) {
         let mut hosts = Hosts::fixed(2);
         // Each restart gives the mover other random delays.

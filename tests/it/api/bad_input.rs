@@ -2,7 +2,6 @@
 
 use interbot::api::{self, ErrorKind, Json, MergeKind, Request, RequestId};
 use interbot::{Input, LinkId, PersistId, UnixMillis};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::commands::call;
@@ -172,11 +171,10 @@ fn extreme_wall_clock_causes_no_panic() {
 #[test]
 fn flood_of_requests_or_subscriptions_is_limited() {
     let sleep = api::Sleep::new(1_000_000);
-    let floods = [
-        (api::Subscribe::new("").into(), 16_384),
+    for (request, limit) in [
         (Request::from(sleep), 65_536),
-    ];
-    for (request, limit) in floods.into_iter().take(small_or_full(1, 2)) {
+        (api::Subscribe::new("").into(), 16_384),
+    ] {
         let mut hosts = Hosts::founder();
         let first = hosts.send(ANN, request.clone());
         for _ in 1..limit {
@@ -209,7 +207,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(6, 48)))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     /// The network checks that no request is answered twice, and that no subscription is left open.
     #[test]

@@ -34,7 +34,6 @@ fn subscription_matches_topic_or_prefix() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 7 MB of posts")]
 fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
     let mut hosts = Hosts::fixed(2);
     let subscription = hosts.subscribe(BOB, api::Subscribe::new(""));
@@ -172,7 +171,6 @@ fn early_posts_are_kept_for_thirty_seconds() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs over 4 MiB of posts")]
 fn early_posts_beyond_the_limit_become_a_gap() {
     let mut hosts = Hosts::fixed(2);
     for index in 0..80 {

@@ -69,7 +69,6 @@ fn watch_keeps_order_while_blobs_are_loaded() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 16,384 queued writes")]
 fn watch_behind_stuck_storage_reports_dropped_events() {
     let mut hosts = Hosts::founder();
     let subscription = hosts.subscribe(ANN, watch(""));

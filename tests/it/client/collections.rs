@@ -6,7 +6,6 @@ use futures_util::future::try_join_all;
 use interbot::api::{CounterEntry, Json};
 use interbot::prelude::*;
 use interbot::sim::Sim;
-use interbot_testkit::small_or_full;
 
 use super::{kind, seconds};
 
@@ -139,7 +138,7 @@ fn work_per_record_of_a_whole_scan_does_not_grow_with_the_log() {
         allocation_counter::measure(|| Sim::run(1, run)).bytes_total
     };
     for newest_first in [false, true] {
-        let [short, long] = small_or_full([20, 100], [200, 1_000]).map(|records| {
+        let [short, long] = [200, 1_000].map(|records| {
             (allocated(records, Some(newest_first)) - allocated(records, None)) / u64::from(records)
         });
         assert!(long < short * 3 / 2, "{short} and {long} bytes");

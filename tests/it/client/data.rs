@@ -357,7 +357,6 @@ fn endorsements_match_regardless_of_field_order() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 16 MiB of events")]
 fn unread_subscription_lags_without_affecting_other_subscribers() {
     Sim::run(9, async |sim| {
         let [ann] = sim.community(["ann"]).await;

@@ -57,7 +57,6 @@ fn timeout_uses_virtual_time() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 20,000 subscriptions")]
 fn dropped_futures_and_streams_release_their_slots() {
     Sim::run(3, async |sim| {
         let [ann] = sim.community(["ann"]).await;

@@ -10,7 +10,6 @@ use interbot::UnixMillis;
 use interbot::api::{self, ErrorKind, InvitedRole, ProposedChange, Rules};
 use interbot::client::Bot;
 use interbot::sim::Sim;
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -91,13 +90,12 @@ async fn count_facts(bot: &Bot) -> usize {
 
 #[test]
 fn offline_learner_does_not_stop_writes() {
-    const WRITES: u32 = small_or_full(140, 400);
     Sim::run(1, async |sim| {
         let (ann, [bob, laptop]) = community(&sim, rules(50), ["bob", "laptop"]).await;
         put_facts(&ann, 20, None).await;
         sim.stop(&laptop).await;
-        for key in 0..WRITES {
-            if key == WRITES / 2 {
+        for key in 0..400 {
+            if key == 200 {
                 sim.stop(&bob).await;
             }
             let put = ann.map("seen").put(&key.to_string(), &true).ttl(SECOND);
@@ -114,11 +112,10 @@ fn offline_learner_does_not_stop_writes() {
 
 #[test]
 fn counter_survives_restarts_while_members_are_away() {
-    const RUNS: i64 = small_or_full(60, 300);
     Sim::run(1, async |sim| {
         let (mut ann, [bob, cleo]) = community(&sim, Rules::default(), ["bob", "cleo"]).await;
         sim.stop(&cleo).await;
-        for run in 1..=RUNS {
+        for run in 1..=300 {
             match run {
                 ..20 => drop(ann.ready().await),
                 20 => sim.stop(&bob).await,
@@ -129,7 +126,7 @@ fn counter_survives_restarts_while_members_are_away() {
         }
         let cleo = sim.restart(&cleo).await;
         sim.settle().await;
-        assert_eq!(cleo.counter("stats").get("runs").await, Ok(RUNS));
+        assert_eq!(cleo.counter("stats").get("runs").await, Ok(300));
         let quota = ann.status().await.unwrap().quota;
         assert_eq!(quota.entries, 2, "all shards but the newest are folded");
     });

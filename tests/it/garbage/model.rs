@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::api::{Json, MergeKind};
 use interbot::sim::{Backup, Invariant};
-use interbot_testkit::small_or_full;
 
 use super::*;
 
@@ -330,7 +329,7 @@ fn run(seed: u64, writes: usize) -> BTreeSet<String> {
         let mut schedule = Schedule::start(sim, seed).await;
         let mallory = schedule.sim.bot("mallory");
         schedule.sim.stop(&mallory).await;
-        for _ in 0..small_or_full(40, 300) {
+        for _ in 0..300 {
             schedule.calm_step().await;
         }
         let mut violations = schedule.check().await;
@@ -354,9 +353,7 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn random_schedules_keep_the_promises() {
-    // Seed 0 makes no writes.
-    let (first, end) = small_or_full((1, 2), (0, 4));
-    check_seeds(first..end);
+    check_seeds(0..4);
 }
 
 #[test]

@@ -4,7 +4,6 @@
 mod memory_host;
 
 use interbot::sim::{HostDefectKind, check_host};
-use interbot_testkit::small_or_full;
 use memory_host::{MemoryHost, Mistake};
 
 #[test]
@@ -38,7 +37,6 @@ fn each_planted_mistake_is_identified() {
     ];
     let wrong: Vec<_> = cases
         .into_iter()
-        .step_by(small_or_full(4, 1))
         .map(|(mistake, kind)| {
             (
                 mistake,

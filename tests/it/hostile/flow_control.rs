@@ -272,7 +272,6 @@ fn link_does_not_time_out_while_reading_is_paused() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 10 MB of posts")]
 fn full_broadcast_lane_neither_closes_its_link_nor_pauses_another() {
     let mut node = node_with(|options| options.limits.max_author_posts = 100_000);
     let (stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));

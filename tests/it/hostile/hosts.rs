@@ -1,7 +1,5 @@
 //! Tests of a node whose host misuses the API or has a faulty clock.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 fn is_idle(node: &mut Host) -> bool {
@@ -287,12 +285,10 @@ fn overlay_stops_dialling_after_shutdown() {
 
 #[test]
 fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
-    const KEYS: usize = small_or_full(300, 3_000);
-    const MAX_OUTPUTS: usize = KEYS / 3;
     let mut options = fixed_members(&[1]);
-    options.limits.max_queued_outputs = MAX_OUTPUTS;
+    options.limits.max_queued_outputs = 1_000;
     let mut node = Host::start(options, 1, 9);
-    for key in 0..KEYS {
+    for key in 0..3_000 {
         let (namespace, kind, key) = ("own", api::MergeKind::PerAuthor, key.to_string());
         let put = api::Put::new(namespace, key.clone(), Default::default()).with_kind(kind);
         node.call(T0, put).expect("no limit is reached");
@@ -300,12 +296,12 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
         node.call(T0, delete).expect("the key exists");
     }
     let entries = |node: &Host| node.data().len();
-    assert_eq!(entries(&node), KEYS);
+    assert_eq!(entries(&node), 3_000);
 
     let start = T0 + Duration::from_secs(31 * 24 * 3_600);
     let (mut now, mut deleted) = (start, 0);
     // Each tombstone has two storage items: itself, and the note on it.
-    while entries(&node) > 1 || deleted < 2 * KEYS {
+    while entries(&node) > 1 || deleted < 2 * 3_000 {
         node.input(now, Input::Timeout);
         // The host polls all queued actions before it executes them.
         let mut writes = Vec::new();
@@ -313,7 +309,7 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
             deleted += usize::from(item.value.is_empty());
             writes.push(id);
         }
-        assert!(writes.len() <= MAX_OUTPUTS / 2 + 1, "{}", writes.len());
+        assert!(writes.len() <= 501, "{}", writes.len());
         for id in writes {
             node.input(now, Input::Persisted(id));
         }

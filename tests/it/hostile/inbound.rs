@@ -1,16 +1,13 @@
 //! Tests of inbound links: handshake floods, non-members, duplicate links and invalid messages.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 #[test]
 fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
-    const CONNECTIONS: usize = small_or_full(600, 10_000);
     let mut node = node();
     let mut member = connect(&mut node, 2);
     let mut closed = 0;
-    for n in 0..CONNECTIONS as u64 {
+    for n in 0..10_000u64 {
         let now = at(n / 10);
         let link = node.accept(now);
         node.receive(now, link, &[0, 0]);
@@ -23,7 +20,7 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
         );
         closed += drained.closed.len();
     }
-    assert_eq!((closed, node.links().count()), (CONNECTIONS - 256, 257));
+    assert_eq!((closed, node.links().count()), (10_000 - 256, 257));
     assert!(
         member
             .link
@@ -73,7 +70,7 @@ fn connections_that_sent_nothing_are_evicted_before_handshakes_in_progress() {
 fn flood_of_replayed_handshake_requests_does_not_lock_out_members() {
     let mut node = node();
     let recorded = dial_as(2, LinkKind::Member, 1).take_output();
-    for ms in 0..small_or_full(5_001, 60_000u64) {
+    for ms in 0..60_000u64 {
         let now = at(ms);
         if ms % 6 == 0 {
             let link = node.accept(now);

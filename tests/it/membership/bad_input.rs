@@ -12,14 +12,12 @@ use interbot::internal::protocol::membership::*;
 use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
 use interbot::membership::*;
-use interbot_testkit::small_or_full;
 use interbot_testkit::vectors::{committed, unhex};
 
 use super::fixture::{Chain, START, Storage, Subject, apply_write, key, remove, set_role};
 use super::verifier;
 
-/// Returns `bytes` changed in two ways and cut off at each position, and extended. The small size
-/// takes a sample of the positions.
+/// Returns `bytes` with each byte changed in two ways, cut off at each length, and extended.
 fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let flip = |index: usize, mask: u8| {
         let mut copy = bytes.to_vec();
@@ -34,7 +32,6 @@ fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         ]
     };
     (0..bytes.len())
-        .step_by(small_or_full(17, 1))
         .flat_map(at)
         .chain([[bytes, &[0]].concat()])
 }

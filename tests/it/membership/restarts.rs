@@ -7,7 +7,6 @@ use interbot::internal::protocol::membership::GossipItem;
 use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, Statement};
 use interbot::membership::Rules;
-use interbot_testkit::small_or_full;
 
 use super::harness::{
     Community, DAY, ItemFilter, LOG_PREFIX, MINUTE, SECOND, Simulation, admission, has_proposal,
@@ -77,12 +76,9 @@ fn crash_at_write(victims: &[usize], write: usize, kept: usize) -> bool {
 }
 
 fn crash_at_every_write(victims: &[usize]) {
-    const STRIDE: usize = small_or_full(9, 1);
-    for &kept in small_or_full(&[1][..], &[0, 1, usize::MAX]) {
-        let writes = (1..)
-            .step_by(STRIDE)
-            .take_while(|&write| crash_at_write(victims, write, kept));
-        assert!(writes.count() * STRIDE >= 20);
+    for kept in [0, 1, usize::MAX] {
+        let writes = (1..).take_while(|&write| crash_at_write(victims, write, kept));
+        assert!(writes.count() >= 20);
     }
 }
 

@@ -12,7 +12,6 @@ use interbot::internal::protocol::membership::{
     Recovery, Transaction,
 };
 use interbot::membership::{Change, Choice, InvalidBlock, MemberRole, ProposalOutcome, Rules};
-use interbot_testkit::small_or_full;
 
 use super::harness::{
     Community, DAY, MINUTE, SECOND, Simulation, admission, has_proposal, proposal_item, vote_item,
@@ -26,7 +25,7 @@ fn first_commit_round(community: &Community, bot: usize) -> Option<u32> {
 
 #[test]
 fn proposal_with_enough_votes_passes_in_round_zero() {
-    for size in [1, 2, 3, 4, 7].into_iter().take(small_or_full(4, 5)) {
+    for size in [1, 2, 3, 4, 7] {
         let mut community = Community::new(size, 1);
         let proposal = community.propose(0, admission(0));
         community.run_for(SECOND);
@@ -359,7 +358,6 @@ fn laggard_needed_for_the_quorum_catches_up_over_many_rounds() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 70 rounds")]
 fn timeouts_grow_with_the_round_up_to_a_minute() {
     let mut community = Community::new(4, 1);
     community.filter = Some(Box::new(|_, _, item| !has_proposal(item)));

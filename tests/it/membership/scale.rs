@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use interbot::api::{self, Choice, InvitedRole, MemberRole, ProposedChange};
 use interbot::sim::{BotRef, Network};
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -82,8 +81,8 @@ fn remove_a_member(members: usize, voters: usize) {
 }
 
 #[test]
-fn voters_of_a_small_community_remove_a_member() {
-    remove_a_member(small_or_full(5, 12), 4);
+fn voters_among_12_members_remove_one() {
+    remove_a_member(12, 4);
 }
 
 #[test]

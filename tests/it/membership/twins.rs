@@ -13,7 +13,6 @@ use interbot::internal::protocol::membership::consensus::{
 };
 use interbot::membership::Checkpoint;
 use interbot_testkit::network::Rng;
-use interbot_testkit::small_or_full;
 
 use super::harness::{Community, ItemFilter, MINUTE, SECOND, Simulation, admission};
 
@@ -177,16 +176,14 @@ fn run_all(voters: usize, twins: usize, seeds: Range<u64>) -> Coverage {
 
 #[test]
 fn one_twin_among_four_voters_neither_forks_nor_stalls() {
-    let (seeds, minimum) = small_or_full((3, 1), (25, 5));
-    let coverage = run_all(4, 1, 0..seeds);
+    let coverage = run_all(4, 1, 0..25);
     assert!(
-        coverage.equivocations >= minimum && coverage.reproposals >= minimum,
+        coverage.equivocations >= 5 && coverage.reproposals >= 5,
         "{coverage:?}"
     );
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs nine bots")]
 fn two_twins_among_seven_voters_neither_fork_nor_stall() {
     let coverage = run_all(7, 2, 0..4);
     assert!(coverage.equivocations >= 1, "{coverage:?}");

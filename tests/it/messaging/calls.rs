@@ -7,7 +7,6 @@ use futures_util::future;
 use interbot::api::ErrorKind;
 use interbot::prelude::*;
 use interbot::sim::{BotRef, Sim};
-use interbot_testkit::small_or_full;
 
 use super::{MINUTE, SECOND};
 
@@ -115,8 +114,7 @@ fn call_reaches_member_that_appears_offline_after_losing_its_link() {
 #[test]
 fn call_runs_once_although_its_route_changes() {
     // The link is lost before the CALL, during the command, or between two retransmissions.
-    let delays = small_or_full(&[1][..], &[0, 1, 3]);
-    for (delay, starts_direct) in delays.iter().flat_map(|&s| [(s, true), (s, false)]) {
+    for (delay, starts_direct) in [0, 1, 3].into_iter().flat_map(|s| [(s, true), (s, false)]) {
         Sim::run(4, async |sim| {
             let ([ann, _, cat], runs) = trio(&sim).await;
             if !starts_direct {

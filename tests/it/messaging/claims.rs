@@ -11,7 +11,6 @@ use interbot::client::{ClaimGuard, ClaimOutcome};
 use interbot::prelude::*;
 use interbot::sim::{BotRef, Latency, PathConfig, Sim};
 use interbot::{Action, Monitor, Output, api};
-use interbot_testkit::small_or_full;
 
 use super::{MINUTE, SECOND};
 
@@ -65,9 +64,9 @@ impl Monitor for WriteCounter {
 #[test]
 fn claim_takes_at_most_three_call_round_trips_contested_or_not() {
     const ECHO: Command<u64, u64> = Command::new("echo");
-    let names: [String; small_or_full(6, 16)] =
-        std::array::from_fn(|index| char::from(b'a' + index as u8).into());
-    let names = names.each_ref().map(String::as_str);
+    let names = [
+        "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p",
+    ];
     Sim::run(1, async |sim| {
         sim.with_network(|net| net.set_latency(Duration::from_millis(10)));
         let bots = sim.fixed_community(names).await;
@@ -116,7 +115,7 @@ fn one_claimant_wins_over_one_or_two_slow_links() {
             bots.iter().for_each(|bot| sim.reset_connections(bot));
             sim.sleep(2 * MINUTE).await;
             for (first, second) in [(0, 1), (0, 2), (1, 2), (2, 1), (2, 0)] {
-                for lag_ms in (0..1_500).step_by(small_or_full(750, 250)) {
+                for lag_ms in (0..1_500).step_by(250) {
                     let key = format!("{first} {second} {lag_ms}");
                     let later = async {
                         sim.sleep(Duration::from_millis(lag_ms)).await;
@@ -168,7 +167,7 @@ fn one_claimant_wins_at_any_moment_after_a_member_has_come_online() {
     Sim::run(1, async |sim| {
         sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
         let mut bots = sim.fixed_community(NAMES).await;
-        for round in (0..20).step_by(small_or_full(5, 1)) {
+        for round in 0..20 {
             sim.stop(&bots[4]).await;
             sim.sleep(20 * SECOND).await;
             bots[4] = sim.restart(&bots[4]).await;
@@ -212,13 +211,13 @@ fn one_claimant_wins_if_the_two_take_each_other_for_offline() {
 
 #[test]
 fn exactly_one_claimant_wins_within_a_second_despite_wrong_clocks() {
-    for seed in 1..=small_or_full(1, 3) {
+    for seed in 1..=3 {
         Sim::run(seed, async |sim| {
             sim.with_network(|net| net.set_latency(Duration::from_millis(60)));
             let bots = sim.fixed_community(NAMES).await;
             sim.set_clock_offset(&bots[1], -90_000);
             sim.set_clock_offset(&bots[2], 40_000);
-            for round in 0..small_or_full(12, 30_u64) {
+            for round in 0..30_u64 {
                 let (key, start) = (round.to_string(), sim.now());
                 let results = join_all(bots.iter().zip(0..).map(async |(bot, index)| {
                     sim.sleep(Duration::from_millis(round * index * 37 % 200))
@@ -327,15 +326,13 @@ fn each_side_of_partition_has_a_holder_and_later_one_gives_way_on_healing() {
 }
 
 #[test]
-fn many_groups_with_any_names_get_one_winner_each_and_cause_no_write() {
+fn thousands_of_groups_with_any_names_get_one_winner_each_and_cause_no_write() {
     let writes = Arc::new(WriteCounter::default());
     Sim::run(1, async |sim| {
         let monitor = writes.clone();
         sim.configure(move |options| options.monitors.push(monitor.clone()));
         let bots = sim.fixed_community(["ann", "bob", "cat"]).await;
-        let mut groups: Vec<String> = (0..small_or_full(50, 2_000))
-            .map(|number| format!("#{number}"))
-            .collect();
+        let mut groups: Vec<String> = (0..2_000).map(|number| format!("#{number}")).collect();
         groups.extend(["", "\0", "#Küche 🍵\r\n", &"x".repeat(100_000)].map(String::from));
         sim.sleep(10 * SECOND).await;
 

@@ -6,7 +6,6 @@ use interbot::internal::protocol::data::mailbox::{MAX_UNACKNOWLEDGED, MailId};
 use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::prelude::*;
 use interbot::sim::{Attack, BotRef, Network, Sim};
-use interbot_testkit::small_or_full;
 
 use super::{MINUTE, SECOND};
 
@@ -194,8 +193,7 @@ fn message_from_a_slow_clock_is_delivered() {
 fn collection_repeats_acknowledged_messages_only_at_a_reader_that_was_away() {
     use api::InvitedRole::{Learner, Reader};
     const QUOTA: u64 = 60;
-    let cases = [(Reader, true), (Reader, false), (Learner, true)];
-    for (role, is_away) in cases.into_iter().take(small_or_full(2, 3)) {
+    for (role, is_away) in [(Reader, true), (Reader, false), (Learner, true)] {
         Sim::run(1, async |sim| {
             let mut rules = api::Rules::default();
             rules.max_entries = QUOTA;
@@ -252,7 +250,7 @@ fn collection_repeats_acknowledged_messages_only_at_a_reader_that_was_away() {
 
 #[test]
 fn messages_do_not_make_vandalism_permanent() {
-    const QUOTA: u64 = small_or_full(20, 200);
+    const QUOTA: u64 = 200;
     Sim::run(1, async |sim| {
         let mut rules = api::Rules::default();
         rules.max_entries = QUOTA;
@@ -265,7 +263,7 @@ fn messages_do_not_make_vandalism_permanent() {
                 let _ = handle.acknowledge(&message).await;
             }
         });
-        let keys = || (0..3 * QUOTA / 20).map(|key| key.to_string());
+        let keys = || (0..30).map(|key| key.to_string());
         for key in keys() {
             ann.map("facts")
                 .put(&key, &true)
@@ -294,7 +292,7 @@ fn messages_do_not_make_vandalism_permanent() {
             // This fails if the proposal has already passed.
             let _ = voter.vote(number, api::Choice::Yes).await;
         }
-        sim.sleep(small_or_full(2, 10) * MINUTE).await;
+        sim.sleep(10 * MINUTE).await;
         for key in keys() {
             assert_eq!(bob.map("facts").get(&key).await, Ok(Some(true)));
         }
@@ -318,10 +316,9 @@ fn expired_message_is_not_delivered() {
 
 #[test]
 fn flood_of_messages_is_paced_and_holds_up_no_other_sender() {
-    const FLOOD: usize = small_or_full(200, 1_200);
     Sim::run(1, async |sim| {
         let [ann, bob, cat] = sim.fixed_community(["ann", "bob", "cat"]).await;
-        let flood = (0..FLOOD).map(|_| send(&ann, "bob", "spam"));
+        let flood = (0..1_200).map(|_| send(&ann, "bob", "spam"));
         futures_util::future::join_all(flood).await;
         sim.settle().await;
         // Like a hostile sender, ann deletes none of her messages.
@@ -331,12 +328,12 @@ fn flood_of_messages_is_paced_and_holds_up_no_other_sender() {
         let mut messages = receive(&sim, &mut inbox).await;
         send(&cat, "bob", "hello").await;
         assert_eq!(receive(&sim, &mut inbox).await.len(), 1);
-        for _ in 0..FLOOD / MAX_UNACKNOWLEDGED {
+        for _ in 0..1_200 / MAX_UNACKNOWLEDGED {
             assert_eq!(messages.len(), MAX_UNACKNOWLEDGED);
             acknowledge_all(&bob, &messages).await;
             messages = receive(&sim, &mut inbox).await;
         }
-        assert_eq!((stored(&sim, 1), marks(&sim, 1)), ([FLOOD + 1, 1], FLOOD));
+        assert_eq!((stored(&sim, 1), marks(&sim, 1)), ([1_201, 1], 1_200));
         let bob = sim.restart(&bob).await;
         assert_eq!(bodies(&sim, &bob).await, ["hello"]);
 

@@ -17,7 +17,6 @@ use interbot::merkle::{
     EntryHash, EntryVersion, ReceivedEntry, SyncAction, SyncOutcome, SyncReply, TreeEntry, TreeKey,
 };
 use interbot::{CommunityId, DecodeError, Now, Output, StorageItem, UnixMillis};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::{assert_survives, entropy};
@@ -98,7 +97,7 @@ fn decide(change: Change) -> Vec<GossipAction<VotingEvent>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(16, 64)))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn link_actions_survive(entropy in entropy()) {

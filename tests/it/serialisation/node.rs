@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use arbitrary::{Result, Unstructured};
 use interbot::api::{self, ErrorKind, Event, Json, Request, Response};
 use interbot::{Action, Input, Node, Now, Options, Output, Start, StorageItem};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::schema::each_variant;
@@ -54,7 +53,7 @@ fn actions(u: &mut Unstructured<'_>) -> Result<Vec<Action>> {
 
 proptest! {
     // Each case has a value of every variant.
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(4, 16)))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn every_request_survives(entropy in entropy()) {

@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use interbot::sim::Sim;
 use interbot_chat::{Chat, Facts, Karma, Message, Role};
-use interbot_testkit::small_or_full;
 
 use crate::support::{CHANNEL, ChatBot, broadcast, community, config, say, seconds};
 
@@ -19,14 +18,13 @@ async fn bots_that_know_tea<const N: usize>(sim: &Sim, names: [&str; N]) -> [Cha
     bots
 }
 
-/// Asks questions of three bots that each take 20 s to answer. If `kill` is `true`, a bot that
+/// Asks 50 questions of three bots that each take 20 s to answer. If `kill` is `true`, a bot that
 /// is working on questions is killed halfway.
 async fn ask_slow_bots(sim: &Sim, kill: bool) {
-    const QUESTIONS: u32 = small_or_full(12, 50);
     let bots = community(sim, ["teabot", "mugbot", "potbot"]).await;
     let latest_holder = Rc::new(RefCell::new(None));
-    for number in 0..QUESTIONS {
-        if kill && number == QUESTIONS / 2 {
+    for number in 0..50 {
+        if kill && number == 25 {
             sim.crash(&latest_holder.take().unwrap());
         }
         let message = Message::in_channel(
@@ -52,20 +50,20 @@ async fn ask_slow_bots(sim: &Sim, kill: bool) {
     answers.sort();
     assert_eq!(
         answers,
-        (0..QUESTIONS)
+        (0..50)
             .map(|number| format!("answer {number:02}"))
             .collect::<Vec<_>>()
     );
 }
 
 #[test]
-fn three_slow_bots_answer_each_question_once() {
+fn three_slow_bots_answer_fifty_questions_once_each() {
     Sim::run(1, async |sim| ask_slow_bots(&sim, false).await);
 }
 
 #[test]
 fn slow_bots_answer_once_each_when_the_answering_bot_is_killed() {
-    for seed in 1..=small_or_full(1, 3) {
+    for seed in 1..=3 {
         Sim::run(seed, async |sim| ask_slow_bots(&sim, true).await);
     }
 }
@@ -270,8 +268,7 @@ fn from_operator(text: &str) -> Message {
 
 #[test]
 fn karma_votes_in_any_script_count_once_after_a_bot_has_missed_one() {
-    let pairs = [["чай", "кот"], ["茶", "猫"], ["bär", "bör"], ["a🍵", "a☕"]];
-    for words in pairs.into_iter().take(small_or_full(1, 4)) {
+    for words in [["чай", "кот"], ["茶", "猫"], ["bär", "bör"], ["a🍵", "a☕"]] {
         Sim::run(1, async |sim| {
             let bots = community(&sim, ["teabot", "mugbot"]).await;
             let [one, other] = words.map(|word| from_operator(&format!("{word}++")));

@@ -5,7 +5,6 @@ use interbot::api::{self, InvitedRole};
 use interbot::client::Bot;
 use interbot::sim::Sim;
 use interbot_chat::{BanRequest, Event, ListedBan, Message, Objection, Role};
-use interbot_testkit::small_or_full;
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -388,21 +387,20 @@ fn scoped_ban_is_set_only_in_its_network_and_channel() {
 
 #[test]
 fn shared_list_is_announced_briefly_and_delays_no_answer() {
-    const BANS: usize = small_or_full(100, 300);
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
         for (bot, reason) in bots.iter().zip(["flooding", "advertising"]) {
             assert_eq!(
                 bot.chat
-                    .share_bans(many_bans(BANS, reason))
+                    .share_bans(many_bans(300, reason))
                     .await
                     .unwrap()
                     .written,
-                BANS as u64
+                300
             );
         }
         sim.sleep(seconds(20)).await;
-        assert!((1..BANS).contains(&bots[0].banned().len()));
+        assert!((1..300).contains(&bots[0].banned().len()));
         let answers = broadcast(
             &sim,
             &bots,
@@ -412,13 +410,13 @@ fn shared_list_is_announced_briefly_and_delays_no_answer() {
         .await;
         assert_eq!(answers.len(), 1);
         sim.sleep(seconds(200)).await;
-        assert_eq!(bots[0].banned().len(), BANS);
+        assert_eq!(bots[0].banned().len(), 300);
         let mut texts = [bots[0].texts(), bots[1].texts()].concat();
         texts.sort();
         assert_eq!(
             texts,
             [
-                &format!("Shared bans: {BANS} new. `bans` lists them."),
+                "Shared bans: 300 new. `bans` lists them.",
                 "`tea` has karma 0."
             ]
         );

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use interbot::sim::Sim;
 use interbot_chat::{Channel, Event, Message, Role};
-use interbot_testkit::small_or_full;
 
 use crate::plugin::{Connection, IrcBot, irc_bots, said};
 use crate::support::{CHANNEL, seconds};
@@ -38,13 +37,12 @@ fn assert_each_number_once(lines: Vec<String>, count: u32) {
 
 #[test]
 fn bots_share_more_questions_than_one_may_answer_and_send_no_ping() {
-    let count = small_or_full(20, 100);
-    // A question comes every 0.6 s. One bot alone would need 1 or 2 s for each.
-    for (interval, wait) in [(1, 2), (2, 2 + u64::from(count) * 2 / 5)] {
+    // The questions take 60 s. One bot alone would need 100 or 200.
+    for (interval, wait) in [(1, 2), (2, 42)] {
         Sim::run(1, async |sim| {
             let bots = paced_bots(&sim, seconds(interval)).await;
-            ask_for_numbers(&sim, &bots, count, Duration::from_millis(600)).await;
-            assert_each_number_once(said(&bots, wait).await, count);
+            ask_for_numbers(&sim, &bots, 100, Duration::from_millis(600)).await;
+            assert_each_number_once(said(&bots, wait).await, 100);
             assert_eq!(said(&bots, 60).await, [""; 0]);
 
             let mut events = bots.iter().flat_map(|bot| bot.events.take());
@@ -55,13 +53,12 @@ fn bots_share_more_questions_than_one_may_answer_and_send_no_ping() {
 
 #[test]
 fn muted_or_stalled_bot_loses_no_line_of_a_burst() {
-    let count = small_or_full(12, 30);
     for connection in [Connection::Muted, Connection::Stalled] {
         Sim::run(1, async |sim| {
             let bots = paced_bots(&sim, seconds(1)).await;
             bots[0].connection.set(connection);
-            ask_for_numbers(&sim, &bots, count, Duration::from_millis(20)).await;
-            assert_each_number_once(said(&bots, 40).await, count);
+            ask_for_numbers(&sim, &bots, 30, Duration::from_millis(20)).await;
+            assert_each_number_once(said(&bots, 40).await, 30);
         });
     }
 }

@@ -4,7 +4,6 @@ use interbot::api::InvitedRole;
 use interbot::client::ClaimOutcome;
 use interbot::sim::Sim;
 use interbot_chat::{Event, Karma, Message, Sender};
-use interbot_testkit::small_or_full;
 
 use crate::plugin::{Connection, IrcBot, irc_bots, said};
 use crate::support::{CHANNEL, DAY, seconds};
@@ -13,9 +12,8 @@ use crate::support::{CHANNEL, DAY, seconds};
 fn each_line_gets_the_whole_answer_of_one_bot_whatever_their_clocks() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot", "potbot"]).await;
-        let count = small_or_full(16, 200);
-        for number in 0..count {
-            if number == count / 2 {
+        for number in 0..200 {
+            if number == 100 {
                 sim.set_clock_offset(&bots[1].bot, -3_600_000);
             }
             for (index, bot) in bots.iter().enumerate() {
@@ -144,7 +142,7 @@ fn feed_item_is_announced_once_although_the_bots_poll_half_an_hour_apart() {
 
 #[test]
 fn timer_is_announced_once_in_each_period_although_one_bot_starts_later() {
-    for minutes in [10, 30, 60].into_iter().take(small_or_full(1, 3)) {
+    for minutes in [10, 30, 60] {
         Sim::run(1, async |sim| {
             let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
             for period in 0..9 {

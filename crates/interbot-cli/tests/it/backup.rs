@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use interbot_testkit::small_or_full;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{TestBot, isolated, stdout, wait_until};
@@ -156,10 +155,10 @@ fn names(bot: &TestBot) -> BTreeSet<OsString> {
         .collect()
 }
 
-/// Returns a running bot with `count` values of 60 kB. Its cache holds fewer than 64 of them.
-fn filled(count: usize) -> TestBot {
+/// Returns a running bot with 6 MB of data, which exceeds its cache.
+fn filled() -> TestBot {
     let bot = TestBot::create("ann");
-    for number in 0..count {
+    for number in 0..100 {
         bot.run(&format!(
             "put facts {number} {}",
             format!("tea{number:03}").repeat(10_000)
@@ -172,7 +171,7 @@ fn filled(count: usize) -> TestBot {
 fn backup_of_a_damaged_bot_fails_and_repairs_nothing() {
     use std::os::unix::fs::FileExt;
 
-    let mut bot = filled(small_or_full(70, 100));
+    let mut bot = filled();
     let (path, before) = (bot.path("bot/state/items.v4.redb"), names(&bot));
     let file = fs::File::options().write(true).open(&path).unwrap();
     for (page, bytes) in (0..).zip(fs::read(&path).unwrap().chunks(4096)) {
@@ -226,7 +225,7 @@ fn interrupt_backup(bot: &TestBot, is_bot_hit: bool, is_bot_watched: bool, signa
 #[test]
 #[cfg(target_os = "linux")]
 fn interrupted_backup_leaves_no_file() {
-    let mut bot = filled(small_or_full(8, 100));
+    let mut bot = filled();
     let before = names(&bot);
     for is_bot_watched in [true, false] {
         for signal in [Signal::TERM, Signal::KILL] {

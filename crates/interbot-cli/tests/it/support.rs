@@ -17,7 +17,7 @@ pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// The longest wait for anything. It is many times what a busy computer needs.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
-/// Polls until `probe` returns a value. Most probes start a process, so the pauses grow.
+/// Polls until `probe` returns a value.
 #[track_caller]
 pub(crate) fn wait_for<T>(mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
@@ -26,8 +26,7 @@ pub(crate) fn wait_for<T>(mut probe: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         assert!(start.elapsed() < DEADLINE, "the condition is still false");
-        let pause = start.elapsed() / 8;
-        std::thread::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(500)));
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

@@ -1,6 +1,5 @@
 //! `import` and `export`.
 
-use interbot_testkit::small_or_full;
 use serde_json::{Value, json};
 
 use crate::support::{TestBot, wait_until};
@@ -76,7 +75,7 @@ fn rejected_entries_are_reported_and_the_rest_is_written() {
         ("good", "1".into()),
         ("", "2".into()),
         ("good", "3".into()),
-        ("huge", "x".repeat(small_or_full(200 << 10, 10 << 20))),
+        ("huge", "x".repeat(10 << 20)),
     ];
     bot.write(
         "rows",
@@ -445,9 +444,8 @@ fn import_of_factoids_names_an_unreadable_format_and_reports_line_breaks() {
 #[test]
 fn export_at_an_earlier_time_has_every_kind_as_it_was() {
     let bot = TestBot::create("ann");
-    // The full size takes more than one page. The long value is stored apart from its entry.
-    let rows = (0..small_or_full(20, 1_100))
-        .map(|n| json!({ "key": format!("{}", 9_999 - n), "value": n }));
+    // More than one page, with a value that is stored apart from its entry.
+    let rows = (0..1_100).map(|n| json!({ "key": format!("{}", 9_999 - n), "value": n }));
     bot.write("in.json", Value::from_iter(rows).to_string());
     bot.run("import mixed in.json");
     bot.run(&format!("put mixed long {}", "x".repeat(2_000)));

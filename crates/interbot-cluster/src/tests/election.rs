@@ -6,7 +6,6 @@ use core::time::Duration;
 use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::internal::crypto::Random;
 use interbot_testkit::network::Simulation;
-use interbot_testkit::small_or_full;
 
 use super::SECOND;
 use super::harness::{ClusterNetwork, RELAY, message_number};
@@ -400,7 +399,7 @@ fn controller_state_loss_does_not_dissolve_cluster() {
 /// randomly crashed, suspended and partitioned for minutes.
 #[test]
 fn leases_never_overlap_under_random_faults() {
-    for seed in 0..small_or_full(2, 8) {
+    for seed in 0..8 {
         let mut random = Random::from_seed(&[seed; 32]);
         let mut net = ClusterNetwork::new(2 * SECOND);
         let members = net.add_members(5);

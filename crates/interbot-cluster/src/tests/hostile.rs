@@ -106,11 +106,10 @@ fn join_flood_from_few_addresses_does_not_block_applicant() {
     }
     .encode();
     // 64 keys at 16 addresses reconnect as soon as they get a response.
-    let outsiders: Vec<_> = (0..64).map(outsider).collect();
     let mut links = [None; 64];
     for _ in 0..100 {
-        for (number, link) in links.iter_mut().enumerate() {
-            let attempt = net.connect_as(RELAY, outsiders[number].0, outsiders[number % 16].1, &[]);
+        for (number, link) in (0..).zip(&mut links) {
+            let attempt = net.connect_as(RELAY, outsider(number).0, outsider(number % 16).1, &[]);
             *link = attempt.ok().or(*link);
             if let Some(link) = *link {
                 net.with(RELAY, |cluster, now| {

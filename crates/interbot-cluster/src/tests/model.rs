@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use interbot::{BotId, Identity, Instant};
-use interbot_testkit::small_or_full;
 use stateright::{Checker, Model, Property};
 
 use crate::{Election, Lease, Term};
@@ -18,7 +17,7 @@ use crate::{Election, Lease, Term};
 /// The duration of the leader lease in the model, in clock ticks.
 const LEASE: u64 = 3;
 /// The number of lease renewals that the initial controller starts in the model.
-const ROUNDS: u8 = small_or_full(1, 2);
+const ROUNDS: u8 = 2;
 /// The index of the initial controller (leader) among the model's three cluster members. The other
 /// two are the backup controller and a member that only votes.
 const FIRST: usize = 0;
@@ -276,15 +275,8 @@ fn model_checker_finds_no_overlapping_leader_leases_with_more_skew() {
 
 #[test]
 fn model_checker_finds_overlapping_leases_if_voters_wait_too_briefly() {
-    let cases = [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)];
-    for (grant, max_skew) in cases.into_iter().take(small_or_full(2, 4)) {
-        let checker = LeaseModel::new(
-            grant,
-            max_skew,
-            small_or_full(grant, 9),
-            InjectedFault::None,
-        )
-        .check();
+    for (grant, max_skew) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
+        let checker = LeaseModel::new(grant, max_skew, 9, InjectedFault::None).check();
         assert!(
             checker.discovery("leases do not overlap").is_some(),
             "grant {grant}, skew {max_skew}"
@@ -295,7 +287,7 @@ fn model_checker_finds_overlapping_leases_if_voters_wait_too_briefly() {
 #[test]
 fn model_checker_finds_overlapping_leases_without_quorum_or_restart_delay() {
     for fault in [InjectedFault::NoMajority, InjectedFault::ForgottenGrant] {
-        let checker = LeaseModel::new(LEASE + 2, 1, small_or_full(5, 7), fault).check();
+        let checker = LeaseModel::new(LEASE + 2, 1, 7, fault).check();
         assert!(
             checker.discovery("leases do not overlap").is_some(),
             "{fault:?}"

@@ -3,8 +3,7 @@
 //! To print the measurements, run:
 //!
 //! ```sh
-//! cargo test --release -p interbot-cluster --features interbot-testkit/full --lib -- \
-//!     --include-ignored --nocapture tests::scale
+//! cargo test -p interbot-cluster --lib -- --include-ignored --nocapture tests::scale
 //! ```
 
 use alloc::vec::Vec;
@@ -13,7 +12,6 @@ use core::time::Duration;
 use std::println;
 
 use interbot_testkit::network::Simulation;
-use interbot_testkit::small_or_full;
 
 use super::SECOND;
 use super::harness::{ClusterNetwork, LATENCY};
@@ -163,14 +161,13 @@ fn idle_member_exchanges_twelve_messages_per_minute() {
 
 #[test]
 fn failover_time_is_bounded() {
-    const CRASHES: u32 = small_or_full(10, 100);
     for (lease, max) in [(30 * SECOND, 33 * SECOND), (2 * SECOND, 4 * SECOND)] {
         let mut net = ClusterNetwork::new(lease);
         net.add_members(5);
         let take_over = |phase: u32| {
             // Let the previous controller rejoin, and vary the phase of the crash within the lease
             // round.
-            net.run_for(2 * lease + lease / 3 * phase / CRASHES);
+            net.run_for(2 * lease + lease / 3 * phase / 100);
             let old = net.lease_holders()[0];
             net.crash(old);
             let elapsed = net
@@ -179,15 +176,13 @@ fn failover_time_is_bounded() {
             net.start(old);
             elapsed
         };
-        let mut times: Vec<Duration> = (0..CRASHES).map(take_over).collect();
+        let mut times: Vec<Duration> = (0..100).map(take_over).collect();
         times.sort();
-        let percentile = |rank: usize| times[(times.len() * rank).div_ceil(100) - 1];
         println!(
             "failover with a lease of {lease:?}: median {:?}, 99th percentile {:?}",
-            percentile(50),
-            percentile(99)
+            times[49], times[98]
         );
-        assert!(percentile(99) <= max);
+        assert!(times[98] <= max);
     }
 }
 

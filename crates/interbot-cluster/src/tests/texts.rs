@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot_testkit::network::{Rng, Simulation};
-use interbot_testkit::small_or_full;
 
 use super::SECOND;
 use super::friends::{befriend, call, is_connected, new_network, received_texts, send_text};
@@ -130,7 +129,7 @@ fn reset(net: &mut ClusterNetwork, ann: usize, bob: usize) {
 fn crossing_calls_lose_no_text() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
-    for seed in 0..small_or_full(12, 400) {
+    for seed in 0..400 {
         reset(&mut net, ann, bob);
         net.env.rng = Rng::with_seed(seed);
         net.jitter = [0, 50, 400, 2_000][net.env.rng.usize(..4)] * MILLISECOND;
@@ -169,7 +168,7 @@ fn text_is_delivered_once_or_reported_under_random_faults() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let (mut delivered, mut lost) = (0, 0);
-    for seed in 0..small_or_full(4, 60) {
+    for seed in 0..60 {
         net.env.rng = Rng::with_seed(seed);
         net.jitter = 300 * MILLISECOND;
         for (bot, bit) in [(ann, 1), (bob, 2)] {
@@ -227,15 +226,14 @@ fn routed_texts_arrive_once_and_in_order_despite_loss() {
         disturb_sealed(&mut net, bot, 20, 20);
     }
     let mut writers = Writer::pair(ann, bob);
-    let count = small_or_full(10, 30);
-    for _ in 0..count {
+    for _ in 0..30 {
         for writer in &mut writers {
             writer.write(&mut net);
         }
     }
     run_writers(&mut net, &mut writers, 300 * SECOND);
     for writer in writers {
-        assert_eq!(writer.sent.len(), count);
+        assert_eq!(writer.sent.len(), 30);
         assert_eq!(received(&net, writer.friend), writer.sent);
         assert!(reported(&net, writer.bot).is_empty());
     }

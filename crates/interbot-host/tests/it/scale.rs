@@ -6,7 +6,6 @@ use futures_util::future::try_join_all;
 use interbot::api::Error;
 use interbot::{BotId, Identity};
 use interbot_host::{Builder, MemoryStorage, random_seed};
-use interbot_testkit::small_or_full;
 
 /// The number of posts that are in flight at once.
 const WINDOW: u32 = 100;
@@ -59,7 +58,7 @@ async fn broadcast(bot_count: usize, post_count: u32) -> Result<(), Error> {
 
 #[tokio::test]
 async fn twelve_bots_receive_every_post_in_order() {
-    broadcast(12, small_or_full(10, 200)).await.unwrap();
+    broadcast(12, 200).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

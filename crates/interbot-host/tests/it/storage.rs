@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use interbot::prelude::*;
 use interbot_host::{Backup, Builder, DataDir};
-use interbot_testkit::small_or_full;
 
 use crate::support::*;
 
@@ -334,15 +333,11 @@ async fn blocked_disk_holds_up_writes_but_not_posts_or_reads() {
 async fn overwriting_one_value_does_not_fill_the_disk() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;
-    let count = small_or_full(160, 300);
-    for number in 0..count {
+    for number in 0..300 {
         put(&ann, "hot", &long_value(number)).await;
     }
     let len = fs::metadata(dirs.path("ann/state/items.v4.redb"))
         .unwrap()
         .len();
-    assert!(
-        len < 7_000_000,
-        "{len} bytes after writing {count} values of 45 kB"
-    );
+    assert!(len < 7_000_000, "{len} bytes after writing 13 MB");
 }

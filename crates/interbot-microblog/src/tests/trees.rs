@@ -3,8 +3,6 @@
 
 use alloc::collections::BTreeSet;
 
-use interbot_testkit::small_or_full;
-
 use super::super::reader::{MAX_NODES, TooLarge, TreeReader, Visited};
 use super::super::tree::children;
 use super::*;
@@ -239,18 +237,17 @@ fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
 
 #[test]
 fn merkle_trees_of_any_shape_yield_posts_in_left_to_right_order() {
-    let count = small_or_full(200, 2_000);
-    let (tree, nodes) = own(count);
+    let (tree, nodes) = own(2_000);
     let mut shapes = vec![(tree.root(), nodes)];
     for build in [full_groups, chain] {
         let mut nodes = Nodes::new();
-        shapes.push((build(&mut nodes, count), nodes));
+        shapes.push((build(&mut nodes, 2_000), nodes));
     }
     for (root, nodes) in shapes {
         for (window, is_reversed) in [(1, false), (32, false), (32, true)] {
             let mut reader = TreeReader::default();
             let walk = read(&mut reader, root, &nodes, window, is_reversed);
-            assert!(walk.texts == texts(1..=count), "{} posts", walk.texts.len());
+            assert!(walk.texts == texts(1..=2_000), "{} posts", walk.texts.len());
             assert_eq!(walk.end, Some(Ok(())));
             assert_eq!(
                 (walk.fetched, walk.items.len()),
@@ -264,8 +261,7 @@ fn merkle_trees_of_any_shape_yield_posts_in_left_to_right_order() {
 
 #[test]
 fn incremental_sync_fetches_only_changed_merkle_path() {
-    let count = small_or_full(1_100, 10_000);
-    let (mut tree, nodes) = own(count);
+    let (mut tree, nodes) = own(10_000);
     let mut reader = TreeReader::default();
     let first = read(&mut reader, tree.root(), &nodes, 32, false);
     assert_eq!(first.fetched, nodes.len());
@@ -274,13 +270,13 @@ fn incremental_sync_fetches_only_changed_merkle_path() {
     for item in &first.items {
         restored.restore(item);
     }
-    tree.push(numbered(count + 1));
-    let nodes: Nodes = own(count + 1).1;
+    tree.push(numbered(10_001));
+    let nodes: Nodes = own(10_001).1;
     for mut reader in [reader, restored] {
         let walk = read(&mut reader, tree.root(), &nodes, 32, false);
         assert_eq!(
             (walk.texts, walk.fetched),
-            (texts(count + 1..=count + 1), 4),
+            (texts(10_001..=10_001), 4),
             "three inner nodes and the post"
         );
     }
@@ -306,8 +302,7 @@ fn superseded_merkle_root_is_still_served_for_a_while() {
 #[test]
 fn node_reachable_from_merkle_root_is_never_evicted() {
     // Just after 1,024 and 32,768 posts, the last post is promoted through several levels.
-    let trees = [(1_200, 38 + 2 + 1), (33_000, 1_032 + 33 + 1 + 1)];
-    for (count, groups) in trees.into_iter().take(small_or_full(1, 2)) {
+    for (count, groups) in [(1_200, 38 + 2 + 1), (33_000, 1_032 + 33 + 1 + 1)] {
         assert_eq!(own(count).1.len(), count as usize + groups);
     }
 }
@@ -395,8 +390,7 @@ fn buffer_of_out_of_order_merkle_nodes_is_bounded() {
     // Each level has a large post that is not reached until the traversal unwinds.
     let mut nodes = Nodes::new();
     let mut root = put(&mut nodes, numbered(1).to_vec());
-    let count = small_or_full(200, 999);
-    for number in 2..=count {
+    for number in 2..1_000_u32 {
         let mut huge = numbered(number).to_vec();
         huge.resize(60_000, 0);
         let message = put(&mut nodes, huge);
@@ -415,20 +409,19 @@ fn buffer_of_out_of_order_merkle_nodes_is_bounded() {
         }
         max = max.max(reader.buffered_bytes);
     }
-    assert_eq!(texts, count as usize);
+    assert_eq!(texts, 999);
     assert!((8 << 20..10 << 20).contains(&max), "{max}");
 }
 
 #[test]
 fn tree_changing_during_sync_loses_no_posts() {
-    let last = small_or_full(1_200, 2_000);
     let (mut count, mut reader, mut delivered, mut fetched) =
         (1_000, TreeReader::default(), Vec::new(), 0);
     loop {
         let (tree, mut nodes) = own(count);
         // The publisher's tree changes before each traversal can finish.
         let missing = 1 + count / 40 % 30;
-        if count < last {
+        if count < 2_000 {
             nodes.remove(&BlogHash::of(&numbered(missing * 32)));
             nodes.remove(&BlogHash::of(&numbered(count)));
         }
@@ -445,5 +438,5 @@ fn tree_changing_during_sync_loses_no_posts() {
         "{} of {count} posts",
         delivered.len()
     );
-    assert!(fetched < last as usize * 115 / 100, "{fetched}");
+    assert!(fetched < 2_300, "{fetched}");
 }

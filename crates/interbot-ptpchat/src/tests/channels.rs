@@ -1,6 +1,5 @@
 //! Channel membership, admission and key rotation.
 
-use interbot_testkit::small_or_full;
 use serde_json::Value;
 
 use super::net::{ChatNetwork, address};
@@ -30,7 +29,7 @@ fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> ChatNet
 #[test]
 fn concurrent_channel_joins_converge_to_one_member_list() {
     for transport in TRANSPORTS {
-        for seed in 0..small_or_full(2, 20) {
+        for seed in 0..20 {
             three_members(transport, false, seed);
             three_members(transport, true, seed);
         }

@@ -1,7 +1,5 @@
 //! Neighbour discovery and the delivery of texts.
 
-use interbot_testkit::small_or_full;
-
 use super::net::{ChatNetwork, address};
 use crate::*;
 
@@ -42,7 +40,7 @@ fn public_channel_delivers_and_acknowledges_chat_message() {
 
 #[test]
 fn members_only_channel_delivers_messages_over_four_lossy_hops() {
-    for seed in 0..small_or_full(2, 20) {
+    for seed in 0..20 {
         let mut net = ChatNetwork::line(5, ChatTransport::Udp, seed, 20);
         net.run(15_000);
         for index in [0, 4] {

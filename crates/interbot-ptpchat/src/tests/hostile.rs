@@ -1,6 +1,5 @@
 //! Tests of simulated attacks: forged and replayed messages, malformed input and floods.
 
-use interbot_testkit::small_or_full;
 use serde_json::{Value, json};
 
 use super::net::{ChatNetwork, actions, address, at, events, node};
@@ -409,8 +408,7 @@ fn neighbour_limit_of_64_does_not_apply_to_outbound_peers() {
         let id = format!("00000000-0000-4000-8000-{n:012}");
         json!({"msg_type": "HELLO", "msg_data": {"node_id": id}})
     };
-    let count: u16 = small_or_full(500, 10_000);
-    for n in 1..=count {
+    for n in 1..=10_000_u16 {
         let from = SocketAddr::from(([10, 1, 0, 1], n));
         node.handle_datagram(
             at(u64::from(n) * 10),
@@ -422,7 +420,7 @@ fn neighbour_limit_of_64_does_not_apply_to_outbound_peers() {
     }
     assert_eq!(node.neighbours.len(), 64);
     node.handle_datagram(
-        at(u64::from(count) * 10),
+        at(100_000),
         address(200),
         hello(10_001).to_string().as_bytes(),
     );
@@ -479,7 +477,7 @@ fn nacks_for_unroutable_texts_count_towards_the_limit_of_their_neighbour() {
 
 #[test]
 fn message_in_routing_loop_is_reported_as_undelivered_once() {
-    send_into_routing_loop(1..small_or_full(2, 5));
+    send_into_routing_loop(1..5);
 }
 
 #[test]
@@ -517,9 +515,15 @@ fn send_into_routing_loop(seeds: core::ops::Range<u8>) {
             .filter(|event| **event == undelivered)
             .count();
         assert_eq!(reported, 1, "{transport:?}, seed {seed}: {:?}", net.events);
-        let id = id.to_string();
-        let has_id = |bytes: &[u8]| bytes.windows(36).any(|window| window == id.as_bytes());
-        let count = net.sent.iter().filter(|(_, bytes)| has_id(bytes)).count();
+        let count = net
+            .sent
+            .iter()
+            .filter(|(_, bytes)| {
+                bytes
+                    .windows(36)
+                    .any(|window| window == id.to_string().as_bytes())
+            })
+            .count();
         assert!(count < 400, "{count}");
     }
 }

@@ -13,7 +13,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use interbot::Identity;
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot_testkit::small_or_full;
 use interbot_ws2p::PubKey;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -21,10 +20,9 @@ use sha2::{Digest, Sha256};
 /// How long the test waits for a node process to print an event. It is generous, to allow for a
 /// loaded computer.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The length of the test blockchain.
-const BLOCKS: u64 = small_or_full(20, 520);
-/// The length of a blockchain with complete download chunks of 250 blocks, and a partial one.
-const CHUNKED_BLOCKS: u64 = small_or_full(260, 520);
+/// The length of the test blockchain: two complete download chunks of 250 blocks, and a partial
+/// one.
+const BLOCKS: u64 = 520;
 /// The seed byte of the key that has issued the test blockchain.
 const ISSUER: u8 = 9;
 
@@ -164,9 +162,9 @@ fn blockstamp(block: &Value) -> String {
     format!("{}-{hash}", block["number"])
 }
 
-fn test_blocks(count: u64) -> Vec<Value> {
+fn test_blocks() -> Vec<Value> {
     let mut blocks = Vec::new();
-    for _ in 0..count {
+    for _ in 0..BLOCKS {
         blocks.push(block(ISSUER, blocks.last()));
     }
     blocks
@@ -177,9 +175,9 @@ fn write_blocks(path: &Path, blocks: &[Value]) {
     std::fs::write(path, lines.join("\n")).expect("failed to write the chain");
 }
 
-/// Writes `count` test blocks to a file. Returns the path, and the last blockstamp.
-fn chain(dir: &Path, count: u64) -> (PathBuf, String) {
-    let (path, blocks) = (dir.join("blocks"), test_blocks(count));
+/// Writes the test blockchain to a file. Returns the path, and the last blockstamp.
+fn chain(dir: &Path) -> (PathBuf, String) {
+    let (path, blocks) = (dir.join("blocks"), test_blocks());
     write_blocks(&path, &blocks);
     (path, blockstamp(&blocks[blocks.len() - 1]))
 }
@@ -188,7 +186,7 @@ fn chain(dir: &Path, count: u64) -> (PathBuf, String) {
 fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
-    let (blocks, last) = chain(dir, CHUNKED_BLOCKS);
+    let (blocks, last) = chain(dir);
     let newest = json!({ "type": "BLOCK", "blockstamp": last });
     let has_head = |key: &str| json!({ "pubkey": key, "blockstamp": last });
 

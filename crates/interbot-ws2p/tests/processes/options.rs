@@ -35,7 +35,7 @@ pub(super) fn heads(node: &NodeProcess) -> Vec<String> {
 pub(super) fn start_with_chain(dir: &Path, name: &str, arguments: &[&str]) -> NodeProcess {
     let blocks = dir.join("blocks");
     if !blocks.exists() {
-        chain(dir, BLOCKS);
+        chain(dir);
     }
     let blocks = ["--blocks", blocks.to_str().expect("the path is UTF-8")];
     NodeProcess::start(dir, name, &[&blocks, arguments].concat())
@@ -171,7 +171,7 @@ fn head_table_is_served_over_http_despite_idle_clients() {
         .collect();
     let lines = heads(&node);
     assert!(
-        matches!(&lines[..], [line] if line.contains(&format!(":{}:{}-", node.key, BLOCKS - 1))),
+        matches!(&lines[..], [line] if line.contains(&format!(":{}:519-", node.key))),
         "{lines:?}"
     );
     assert_eq!(

@@ -109,7 +109,7 @@ fn pushed_blocks_of_strangers_are_not_relayed_and_make_no_members() {
     // The observer would accept whatever the hub relays.
     let mut observer = start_with_chain(dir.path(), "observer", &["--dial", &hub.v1()]);
     hub.wait("connected", &json!({ "pubkey": observer.key }));
-    let blocks = test_blocks(BLOCKS);
+    let blocks = test_blocks();
     let [.., parent, tip] = &blocks[..] else {
         unreachable!()
     };
@@ -149,7 +149,7 @@ fn pushed_blocks_of_strangers_are_not_relayed_and_make_no_members() {
 #[test]
 fn chain_of_a_stranger_is_downloaded_only_by_a_node_that_was_told_to_dial_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut blocks = test_blocks(BLOCKS);
+    let mut blocks = test_blocks();
     blocks.push(block(ISSUER, blocks.last()));
     let genuine = blockstamp(blocks.last().unwrap());
     for seed in 100..120 {

@@ -2,7 +2,6 @@
 
 use alloc::vec;
 
-use interbot_testkit::small_or_full;
 use stateright::{Checker, Model, Property};
 
 use super::*;
@@ -29,9 +28,6 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
         posts: Vec<Post>,
     }
     type State = Vec<Step>;
-    const MAX_STEPS: usize = 5;
-    /// Whether to try only traces that begin with a post and, at full length, end with a delivery.
-    const IS_PRUNED: bool = small_or_full(true, false);
     impl Receiver {
         /// Replays a sequence of model checker steps on a receiver, and returns the sequence
         /// numbers of the posts that it delivers, in delivery order.
@@ -99,7 +95,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
         }
 
         fn actions(&self, state: &State, actions: &mut Vec<Step>) {
-            if state.len() < MAX_STEPS {
+            if state.len() < 5 {
                 actions.extend((0..self.posts.len()).map(Step::Post));
                 actions.extend([
                     Step::Durable,
@@ -107,11 +103,6 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                     Step::CrashBeforeWrite,
                     Step::CrashAfterWrite,
                 ]);
-            }
-            if IS_PRUNED && state.is_empty() {
-                actions.retain(|step| matches!(step, Step::Post(_)));
-            } else if IS_PRUNED && state.len() == MAX_STEPS - 1 {
-                actions.retain(|step| *step == Step::Durable);
             }
         }
 
@@ -132,8 +123,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                 Property::sometimes(
                     "all posts are delivered despite reordering",
                     |receiver: &Self, state: &State| {
-                        state.first() == Some(&Step::Post(1))
-                            && receiver.delivered(state).len() == 3
+                        receiver.delivered(state).len() == 3 && state[0] == Step::Post(1)
                     },
                 ),
             ]

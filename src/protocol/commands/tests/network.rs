@@ -6,7 +6,6 @@
 //! are checked against what the handlers really did.
 
 use interbot_testkit::network::{Input, Simulation, TestNetwork};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::steps::{BOTS, COMMANDS, Response, Step, any_step};
@@ -376,7 +375,7 @@ impl History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(50, 2_000)))]
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
     fn call_runs_at_most_once_with_truthful_status_under_random_faults(

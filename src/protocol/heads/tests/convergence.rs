@@ -1,7 +1,6 @@
 //! Tests of HEAD gossip among honest bots, with lost links, crashes and wrong clocks.
 
 use interbot_testkit::network::{Link, Simulation};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::network::{HeadsSim, change_info, community, id, identity, members, refresh};
@@ -52,16 +51,14 @@ fn gossiped_status_report_reaches_all_bots_within_a_second() {
 
 #[test]
 fn gossip_in_tree_delivers_and_verifies_each_status_report_once() {
-    let bots = small_or_full(15, 63);
-    let mut sim = tree(bots, 2);
+    let mut sim = tree(63, 2);
     sim.run_for(SECOND * 20);
     let (verifications, traffic) = (sim.verifications(), sim.net.stats);
     sim.received = ReceiveStats::default();
     sim.run_for(SECOND * 3_000);
     // Each bot refreshes its HEAD every 270 to 330 s.
     let new = sim.received.new;
-    let pairs = bots * (bots - 1);
-    assert!((9 * pairs..=12 * pairs).contains(&new), "{new}");
+    assert!((9 * 63 * 62..=12 * 63 * 62).contains(&new), "{new}");
     assert_eq!(sim.received.duplicates, 0);
     assert_eq!(sim.verifications() - verifications, new as u64);
     let bytes = (sim.net.stats.bytes - traffic.bytes) / new;
@@ -95,7 +92,7 @@ fn refresh_reaches_each_bot_about_once_and_is_not_echoed() {
 
 #[test]
 fn member_that_hides_heads_delays_nobody() {
-    for seed in 0..small_or_full(1, 5) {
+    for seed in 0..5 {
         // The attacker has a link with everybody, and is thus always the first to announce a HEAD.
         let mut sim = ring(seed);
         for bot in (2..19).filter(|bot| bot % 10 != 5) {
@@ -159,20 +156,18 @@ fn head_that_arrived_before_its_author_was_a_member_is_fetched_again() {
 
 #[test]
 fn member_status_tables_merge_when_network_partition_heals() {
-    let half = small_or_full(30, 300);
-    let mut sim = HeadsSim::new(2 * half, 3);
-    for root in [0, half] {
-        for offset in 1..half {
+    let mut sim = HeadsSim::new(600, 3);
+    for root in [0, 300] {
+        for offset in 1..300 {
             sim.link(root + offset, root + (offset - 1) / 3);
         }
     }
-    let table_sizes =
-        |sim: &HeadsSim| [0, half - 1, half, 2 * half - 1].map(|bot| sim.table(bot).len());
+    let table_sizes = |sim: &HeadsSim| [0, 299, 300, 599].map(|bot| sim.table(bot).len());
     sim.run_for(SECOND * 30);
-    assert_eq!(table_sizes(&sim), [half; 4]);
-    sim.link(half, 0);
+    assert_eq!(table_sizes(&sim), [300; 4]);
+    sim.link(300, 0);
     sim.run_for(SECOND * 15);
-    assert_eq!(table_sizes(&sim), [2 * half; 4]);
+    assert_eq!(table_sizes(&sim), [600; 4]);
 }
 
 #[test]
@@ -374,7 +369,7 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(5, 40)))]
+    #![proptest_config(ProptestConfig::with_cases(40))]
 
     /// Tests that under random faults no bot's stored HEAD goes back to an older version, all
     /// tables converge once the faults stop, and the run is deterministic.

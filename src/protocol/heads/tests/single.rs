@@ -1,7 +1,6 @@
 //! Tests of one HEAD gossip state machine against scripted neighbours.
 
 use interbot_testkit::network::Simulation;
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::network::{HeadsSim, START, community, head, id, identity, members, relayed};
@@ -601,7 +600,7 @@ fn member_metadata_request_is_retried_on_other_links_with_backoff() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(50, 200)))]
+    #![proptest_config(ProptestConfig::with_cases(200))]
     /// Tests that the table of HEADs does not depend on their delivery order, duplication or hop
     /// counts, and that each accepted HEAD's signature is verified once.
     #[test]
@@ -638,10 +637,7 @@ proptest! {
         }).into();
         prop_assert_eq!(&tables[0], &tables[1]);
     }
-}
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(4, 200)))]
     /// Tests that gossip cannot be used for amplification: the response to any message is at most a
     /// multiple of the message's size plus a constant.
     #[test]

@@ -1,7 +1,5 @@
 //! Tests of the handshake: message sizes, deadlines, negotiation and the challenge string.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 #[test]
@@ -67,7 +65,7 @@ fn handshake_fails_on_any_flipped_bit() {
     }
     for flight_index in 0..4 {
         let mut reasons = Vec::new();
-        for bit in (0..).step_by(small_or_full(9, 1)) {
+        for bit in 0.. {
             let Some(reason) = altered(flight_index, bit) else {
                 break;
             };
@@ -332,7 +330,7 @@ fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
 fn truncated_handshake_flight_waits_for_remaining_bytes() {
     for flight_index in 0..5 {
         let whole = before_flight(flight_index).2;
-        for len in (0..whole.len()).step_by(small_or_full(9, 1)) {
+        for len in 0..whole.len() {
             let (mut client, mut server, flight) = before_flight(flight_index);
             let to = if flight_index % 2 == 0 {
                 &mut server

@@ -11,7 +11,6 @@ use alloc::vec;
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex};
 
-use interbot_testkit::small_or_full;
 use stateright::{Checker, Model, Property};
 
 use super::*;
@@ -127,8 +126,6 @@ struct LinkModel {
     /// The maximum number of closed links in any state that the handshake model checker explores,
     /// which bounds the state space.
     max_closed: usize,
-    /// The maximum number of participants that have received a frame, which bounds it further.
-    max_active: usize,
     /// The handshake frames that the modelled attacker already knows, and can replay, when model
     /// checking starts.
     initial_frames: Vec<usize>,
@@ -139,12 +136,11 @@ struct LinkModel {
 }
 
 impl LinkModel {
-    fn new(fault: InjectedFault, real_crypto: bool, max_closed: usize, max_active: usize) -> Self {
+    fn new(fault: InjectedFault, real_crypto: bool, max_closed: usize) -> Self {
         let mut model = Self {
             fault: InjectedFault::None,
             real_crypto,
             max_closed,
-            max_active,
             initial_frames: Vec::new(),
             frames: Mutex::default(),
             cache: Default::default(),
@@ -502,23 +498,20 @@ impl Model for LinkModel {
 
     fn within_boundary(&self, state: &ModelState) -> bool {
         let done = |actor: LinkActor| state.0[actor as usize].closed.is_some();
-        let is_active = |history: &&LinkHistory| **history != LinkHistory::default();
         ACTORS.into_iter().filter(|actor| done(*actor)).count() <= self.max_closed
-            && state.0.iter().filter(is_active).count() <= self.max_active
     }
 }
 
 #[test]
 fn handshake_model_satisfies_authentication_and_key_agreement() {
-    let (max_closed, max_active) = small_or_full((1, 3), (3, ACTORS.len()));
-    let checker = LinkModel::new(InjectedFault::None, false, max_closed, max_active).check();
+    let checker = LinkModel::new(InjectedFault::None, false, 3).check();
     checker.assert_properties();
-    assert!(checker.unique_state_count() > small_or_full(2_000, 10_000));
+    assert!(checker.unique_state_count() > 10_000);
 }
 
 #[test]
 fn handshake_model_check_passes_with_real_crypto() {
-    LinkModel::new(InjectedFault::None, true, 1, small_or_full(2, ACTORS.len()))
+    LinkModel::new(InjectedFault::None, true, 1)
         .check()
         .assert_properties();
 }
@@ -536,8 +529,7 @@ fn handshake_model_check_detects_injected_faults() {
             "Bob opens a link with Ann only on frames that she sent in this session",
         ),
     ] {
-        let (max_closed, max_active) = small_or_full((0, 2), (1, ACTORS.len()));
-        let checker = LinkModel::new(fault, false, max_closed, max_active).check();
+        let checker = LinkModel::new(fault, false, 1).check();
         assert!(
             checker.discovery(violated).is_some(),
             "{fault:?} was not detected"

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use interbot::sim::Invariant;
-use interbot_testkit::small_or_full;
 use proptest::prelude::RngExt;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
@@ -284,7 +283,7 @@ impl Episodes {
     }
 }
 
-/// Plays episodes for each seed, in which `sharers` bots have the same wrong clock.
+/// Plays two episodes for each seed, in which `sharers` bots have the same wrong clock.
 fn check(seeds: Range<u64>, sharers: usize, twist: Twist) {
     for seed in seeds {
         println!("seed {seed}: {sharers} wrong, {twist:?}");
@@ -304,7 +303,7 @@ fn check(seeds: Range<u64>, sharers: usize, twist: Twist) {
                 total: 0,
                 count: 0,
             };
-            for _ in 0..small_or_full(1, 2) {
+            for _ in 0..2 {
                 episodes.play(sharers, twist).await;
             }
         });
@@ -338,8 +337,8 @@ const SCENARIOS: [(usize, Twist); 11] = [
 
 #[test]
 fn wrong_clocks_lose_no_write() {
-    for (sharers, twist) in SCENARIOS.into_iter().step_by(small_or_full(6, 1)) {
-        check(1..small_or_full(2, 3), sharers, twist);
+    for (sharers, twist) in SCENARIOS {
+        check(1..3, sharers, twist);
     }
 }
 

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use interbot::api::{self, Choice, ProposedChange};
 use interbot::sim::Backup;
 use interbot::{Instant, UnixMillis};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::*;
@@ -322,7 +321,7 @@ impl Community {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(2, 32)))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn accidents_lose_no_data_and_fork_no_ledger(

@@ -355,7 +355,6 @@ fn promotion_beyond_100_voters_and_candidates_has_no_effect() {
 
 /// M-7
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 10,000 members")]
 fn admission_beyond_10_000_members_has_no_effect() {
     let mut chain = Chain::new(1);
     chain.decide(admit(1));

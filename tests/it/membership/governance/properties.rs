@@ -9,7 +9,6 @@ use interbot::membership::{
     ProposalId, ProposalOutcome, ProposalRecord, Rules,
 };
 use interbot::sim::InsecureCrypto;
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -232,7 +231,7 @@ fn end_all_periods(chain: &mut Chain) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(12, 48)))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     /// Agreement, as far as it depends on the state: a quorum exists, and two share f + 1.
     #[test]

@@ -55,10 +55,8 @@ fn add_tarpit(community: &mut Community) -> String {
 #[test]
 fn voters_commit_while_posts_overflow_their_slow_links() {
     // The first message in each direction waits for about 200 KiB of the flood.
-    let cases = [(30_000, 30 * SECOND), (10_000, 2 * MINUTE)];
-    for (bytes_per_second, limit) in cases.into_iter().take(small_or_full(1, 2)) {
-        commit_during_flood(bytes_per_second, limit);
-    }
+    commit_during_flood(10_000, 2 * MINUTE);
+    commit_during_flood(30_000, 30 * SECOND);
 }
 
 fn commit_during_flood(bytes_per_second: u32, limit: Duration) {
@@ -151,12 +149,11 @@ fn follower_head(community: &Community, author: usize, seq: u32, tip: Checkpoint
 /// P-22. No honest voter has a link with either learner.
 #[test]
 fn follower_whose_heads_refer_to_the_ledger_is_not_proposed_for_removal() {
-    let mut community = Community::with_period(4, Some(ATTACKER));
-    let (follower, stray) = (4, 5);
+    let (mut community, follower, stray) = (community(), 4, 5);
     for learner in [follower, stray] {
         community.pass(&HONEST, admission(learner, MemberRole::Learner));
     }
-    let end = community.net.now() + 4 * PERIOD + MARGIN;
+    let end = community.net.now() + 4 * WEEK + DAY;
     let mut seq = 0;
     while community.net.now() < end {
         seq += 1;
@@ -167,7 +164,7 @@ fn follower_whose_heads_refer_to_the_ledger_is_not_proposed_for_removal() {
             .map(|(author, tip)| follower_head(&community, author, seq, tip));
         send_head_message(&mut community, &HeadMessage::Heads(heads.into()));
         community.run(MINUTE);
-        community.elapse(2 * TICK);
+        community.fast_forward(2 * HOUR);
     }
     let proposals = community.state(0).proposals();
     let mut subjects: Vec<_> = proposals.map(|it| it.change.subject()).collect();

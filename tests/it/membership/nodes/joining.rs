@@ -24,8 +24,7 @@ fn invitation_of_second_member_works_at_once() {
 #[test]
 fn applicant_learns_of_admission_within_seconds() {
     // The restricted link is renewed every two minutes.
-    let delays = [15 * SECOND, 119 * SECOND, 120 * SECOND, 20 * MINUTE];
-    for &delay in small_or_full(&delays[2..3], &delays) {
+    for delay in [15 * SECOND, 119 * SECOND, 120 * SECOND, 20 * MINUTE] {
         let mut community = Community::new(3);
         let invitation = community.invite(0, VOTER);
         let applicant = community.apply(invitation);
@@ -197,12 +196,12 @@ fn invitation_admits_only_first_key_that_presents_it() {
 
 #[test]
 fn rejected_applicant_is_informed_and_can_apply_again() {
-    let mut community = Community::with_period(3, None);
+    let mut community = Community::new(3);
     let invitation = community.invite(0, VOTER);
     let applicant = community.apply(invitation);
     let proposal = community.proposal_about(0, applicant);
     community.vote(&[1, 2], proposal, Choice::No);
-    community.elapse(PERIOD + MARGIN);
+    community.fast_forward(WEEK + DAY);
     assert_eq!(
         community.outcome(0, proposal),
         Some(ProposalOutcome::Rejected)

@@ -25,7 +25,6 @@ use interbot::membership::{
 };
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
 use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
-use interbot_testkit::small_or_full;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -33,12 +32,6 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The default voting period.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The voting period in the tests that wait for its end. At the full size, it is the default.
-const PERIOD: Duration = small_or_full(Duration::from_secs(5 * 60), WEEK);
-/// A small part of [`PERIOD`].
-const TICK: Duration = small_or_full(Duration::from_secs(10), HOUR);
-/// How long the tests wait for what is due at the end of a period.
-const MARGIN: Duration = small_or_full(Duration::from_secs(3 * 60), DAY);
 const FACTS: Namespace = Namespace::map("facts");
 
 const fn bot(index: usize) -> BotRef {
@@ -86,25 +79,9 @@ impl Community {
     /// Works like [`new`](Self::new), except that the founder `adversary` is scripted by the test
     /// and linked with all others, and `monitor` observes every honest node.
     fn with(founders: usize, adversary: Option<usize>, monitor: Option<Arc<dyn Monitor>>) -> Self {
-        Self::with_rules(Rules::default(), founders, adversary, monitor)
-    }
-
-    /// Like [`with`](Self::with), but the voting period is [`PERIOD`].
-    fn with_period(founders: usize, adversary: Option<usize>) -> Self {
-        let mut rules = Rules::default();
-        rules.voting_period = PERIOD;
-        Self::with_rules(rules, founders, adversary, None)
-    }
-
-    fn with_rules(
-        rules: Rules,
-        founders: usize,
-        adversary: Option<usize>,
-        monitor: Option<Arc<dyn Monitor>>,
-    ) -> Self {
         let identities: Vec<_> = (0..founders).map(Network::identity_of).collect();
         let named: Vec<_> = identities.iter().map(|identity| (identity, "")).collect();
-        let genesis = Genesis::create(rules, [0; 16], "", &named, &InsecureCrypto)
+        let genesis = Genesis::create(Rules::default(), [0; 16], "", &named, &InsecureCrypto)
             .expect("the genesis is valid");
         let mut net = Network::new(1);
         net.enable_fast_mode();
@@ -288,16 +265,6 @@ impl Community {
             format!("bot {index}: height {height:?}, {links} links, {join:?}, {health:?}\n  last closed: {closed:?}\n")
         });
         lines.collect()
-    }
-
-    /// Lets `duration` pass in a community [`with_period`](Self::with_period). A short period
-    /// leaves no time to sleep.
-    fn elapse(&mut self, duration: Duration) {
-        if PERIOD < WEEK {
-            self.run(duration);
-        } else {
-            self.fast_forward(duration);
-        }
     }
 
     /// Lets `duration` pass without simulating every keepalive: all hosts sleep, and wake for a few

@@ -40,7 +40,6 @@ fn bytes_for_one_block(community: &mut Community, mut step: impl FnMut(&mut Comm
 }
 
 #[test]
-#[cfg_attr(not(feature = "full"), ignore = "needs 50 voters")]
 fn block_among_50_voters_costs_under_5_mb_even_if_overloaded() {
     let mut community = Community::new(VOTERS);
     let bytes = bytes_for_one_block(&mut community, |community| community.run(SECOND / 10));

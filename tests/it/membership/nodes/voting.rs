@@ -49,7 +49,7 @@ fn vote_for_replaced_proposal_does_not_reach_its_successor() {
 #[test]
 fn malicious_leader_cannot_omit_no_votes_from_tally() {
     let (mallory, accomplice) = (leader(7, 2), 50);
-    let mut community = Community::with_period(7, Some(mallory));
+    let mut community = Community::with(7, Some(mallory), None);
     let honest = community.running();
     let signer = Network::identity_of(mallory).signer(&InsecureCrypto);
     let branch = community.state(honest[0]).branch();
@@ -109,7 +109,7 @@ fn malicious_leader_cannot_omit_no_votes_from_tally() {
     let censored = community.ledger(honest[0]).blocks_after(1).next().unwrap();
     assert_eq!(censored.block.transactions(), [own_vote]);
 
-    community.elapse(PERIOD + MARGIN);
+    community.fast_forward(WEEK + DAY);
     for &index in &honest {
         let decision = community.ledger(index).decision(proposal.number).unwrap();
         let result = (decision.outcome, decision.tally.yes, decision.tally.no);
@@ -120,10 +120,10 @@ fn malicious_leader_cannot_omit_no_votes_from_tally() {
 
 #[test]
 fn two_active_owners_of_five_pass_proposal_when_period_ends() {
-    let mut community = Community::with_period(5, None);
+    let mut community = Community::new(5);
     let proposal = community.propose(0, amendment(0));
     community.vote(&[1], proposal, Choice::Yes);
-    community.elapse(PERIOD - TICK);
+    community.fast_forward(WEEK - HOUR);
     assert_eq!(community.outcome(0, proposal), None);
     for index in 0..5 {
         let is_reminder = |event: &&MembershipEvent| matches!(event, MembershipEvent::Reminder(_));
@@ -132,15 +132,15 @@ fn two_active_owners_of_five_pass_proposal_when_period_ends() {
             usize::from(index >= 2)
         );
     }
-    community.elapse(2 * TICK);
+    community.fast_forward(2 * HOUR);
     community.wait_for_outcome(MINUTE, &[0, 1, 2, 3, 4], proposal, ProposalOutcome::Passed);
 }
 
 #[test]
 fn voter_that_returns_after_a_voting_period_completes_the_quorum() {
-    let mut community = Community::with_period(7, None);
+    let mut community = Community::new(7);
     community.net.crash(bot(6));
-    community.elapse(PERIOD + MARGIN);
+    community.fast_forward(WEEK + DAY);
     community.net.crash(bot(4));
     community.net.crash(bot(5));
     community.restart(6);
@@ -153,11 +153,11 @@ fn voter_that_returns_after_a_voting_period_completes_the_quorum() {
 
 #[test]
 fn dead_member_of_four_is_proposed_for_removal_after_four_periods() {
-    let mut community = Community::with_period(4, None);
+    let mut community = Community::new(4);
     community.net.crash(bot(3));
-    community.elapse(4 * PERIOD - TICK);
+    community.fast_forward(4 * WEEK - HOUR);
     assert_eq!(community.state(0).proposals().count(), 0);
-    community.elapse(MARGIN);
+    community.fast_forward(DAY);
 
     let proposals: Vec<_> = community.state(0).proposals().collect();
     assert!(!proposals.is_empty());
@@ -165,7 +165,7 @@ fn dead_member_of_four_is_proposed_for_removal_after_four_periods() {
         // M-42: the cutoff is the time of the proposal.
         let now = community.wall_clock().0;
         assert!(matches!(proposal.change, Change::Remove { key, cutoff }
-            if key == id(3) && (now - MARGIN.as_millis() as u64..=now).contains(&cutoff.0)));
+            if key == id(3) && (now - DAY.as_millis() as u64..=now).contains(&cutoff.0)));
         assert!(proposal.votes.is_empty());
     }
     let proposal = community.proposal_about(0, 3);
@@ -192,7 +192,7 @@ fn decision_follows_deciding_vote_within_two_seconds() {
 #[test]
 fn decision_does_not_wait_for_frozen_leader() {
     let mut community = Community::new(4);
-    for attempt in 0..small_or_full(1, 4) {
+    for attempt in 0..4 {
         let frozen = leader(4, community.ledger(0).tip().height + 1);
         let others: Vec<usize> = (0..4).filter(|index| *index != frozen).collect();
         community.net.pause(bot(frozen), MINUTE);
@@ -207,7 +207,7 @@ fn decision_does_not_wait_for_frozen_leader() {
 
 #[test]
 fn restarted_voter_restores_quorum_within_fifteen_seconds() {
-    for returning in 0..small_or_full(1, 4) {
+    for returning in 0..4 {
         let [back, gone, author, other] = [0, 1, 2, 3].map(|offset| (returning + offset) % 4);
         let mut community = Community::new(4);
         let proposal = community.propose(author, amendment(0));
@@ -366,7 +366,7 @@ fn amendment_changes_data_quota_on_all_members() {
 
 #[test]
 fn founders_linked_in_a_star_commit_first_block_right_after_startup_delay() {
-    for author in 0..small_or_full(2, 5) {
+    for author in 0..5 {
         let mut net = Network::new(46);
         let bots = net.open_founders(Rules::default(), 5, |_| {});
         for bot in &bots[1..] {

@@ -1,7 +1,5 @@
 //! Proposing what is already open (M-63), and cutoffs.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 fn admission(name: &str) -> ProposedChange {
@@ -179,16 +177,12 @@ fn member_that_returns_as_a_reader_gets_a_cutoff_from_a_demotion() {
 
 #[test]
 fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
-    const INCREMENTS: i64 = small_or_full(10, 100);
     // JavaScript's largest exact integer means "no cutoff".
     let none = Some(UnixMillis((1 << 53) - 1));
-    for (cutoff, total, during_vote) in [
-        (None, INCREMENTS, None),
-        (none, INCREMENTS + 1, Some("written")),
-    ] {
+    for (cutoff, total, during_vote) in [(None, 100, None), (none, 101, Some("written"))] {
         Sim::run(1, async |sim| {
             let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
-            for _ in 0..INCREMENTS {
+            for _ in 0..100 {
                 cleo.counter("karma").add("rust", 1).await.unwrap();
             }
             sim.settle().await;

@@ -11,7 +11,6 @@ use interbot::internal::protocol::membership::VoterIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 use interbot::membership::Rules;
 use interbot_testkit::network::Rng;
-use interbot_testkit::small_or_full;
 
 use super::malachite::Malachite;
 use super::mutant::Fault;
@@ -23,9 +22,6 @@ const ROUNDS: u32 = 8;
 const VALUES: Value = 2;
 /// The seeds of the quick tests.
 const SEEDS: Range<u64> = 0..2_000;
-
-/// The seeds with which a correct subject is compared. A planted fault may need all of [`SEEDS`].
-const COMPARED_SEEDS: Range<u64> = 0..small_or_full(100, SEEDS.end);
 
 /// How often the runs have reached the less common rules.
 #[derive(Debug, Default)]
@@ -275,7 +271,7 @@ fn assert_lockstep(subject: Subject, seeds: Range<u64>) -> Coverage {
 
 #[test]
 fn core_with_random_inputs_matches_malachite() {
-    let coverage = assert_lockstep(Subject::Production, COMPARED_SEEDS);
+    let coverage = assert_lockstep(Subject::Production, SEEDS);
     let Coverage {
         decisions,
         reproposals,
@@ -283,7 +279,7 @@ fn core_with_random_inputs_matches_malachite() {
         ..
     } = coverage;
     assert!(
-        decisions.min(reproposals).min(resumptions) >= small_or_full(15, 300),
+        decisions.min(reproposals).min(resumptions) >= 300,
         "{coverage:?}"
     );
 }
@@ -300,7 +296,7 @@ fn core_with_many_random_inputs_matches_malachite() {
 
 #[test]
 fn mutant_without_fault_matches_malachite() {
-    assert_lockstep(Subject::Mutant(None), COMPARED_SEEDS);
+    assert_lockstep(Subject::Mutant(None), SEEDS);
 }
 
 #[test]

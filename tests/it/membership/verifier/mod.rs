@@ -270,10 +270,6 @@ fn independent_verifier_passes_every_vector() {
 }
 
 #[test]
-#[cfg_attr(
-    not(feature = "full"),
-    ignore = "needs a pass over the vectors for each misreading"
-)]
 fn every_misreading_of_specification_fails_a_vector() {
     let mut missed = Vec::new();
     for (check, misreadings) in CHECKS {

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use interbot::api::ErrorKind;
 use interbot::bytes::Bytes;
 use interbot::{Identity, StorageItem};
-use interbot_testkit::small_or_full;
 use tempfile::TempDir;
 
 use super::{FileStorage, for_each_stored};
@@ -204,7 +203,7 @@ fn check_bit_flips(flips_per_file: usize) {
 #[test]
 #[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn flipped_bit_loses_no_essential_item_and_nothing_silently() {
-    check_bit_flips(small_or_full(3, 8));
+    check_bit_flips(8);
 }
 
 #[test]
@@ -246,9 +245,13 @@ fn damage_in_both_files_is_an_error_at_every_start() {
 
 /// Writes and reads more blobs than the cache holds, and returns them.
 fn overflow_cache(storage: &mut FileStorage) -> Vec<StorageItem> {
-    let value = Bytes::from(format!("a long value{}", " ".repeat(60_000)));
-    let blob = |n| item(&format!("data/blob/{n:03}"), value.clone());
-    let blobs: Vec<_> = (0..small_or_full(100, 150)).map(blob).collect();
+    let blob = |n| {
+        item(
+            &format!("data/blob/{n:03}"),
+            format!("a long value{:60000}", ""),
+        )
+    };
+    let blobs: Vec<_> = (0..150).map(blob).collect();
     storage.write(&blobs).unwrap();
     for blob in blobs.iter().chain(&blobs) {
         storage.read(&blob.key).unwrap();
@@ -264,14 +267,14 @@ fn blob_damaged_while_open_reads_as_missing() {
     let blobs = overflow_cache(&mut storage);
     damage(dir.path().join(ITEMS), "a long value");
     let mut lost = 0;
-    for blob in &blobs {
+    for blob in blobs {
         // A blob that is still cached is intact.
         let value = storage.read(&blob.key).unwrap();
         assert!(value.as_ref().is_none_or(|value| *value == blob.value));
 
         lost += usize::from(value.is_none());
     }
-    assert!(lost > blobs.len() / 3, "{lost}");
+    assert!(lost > 50, "{lost}");
 }
 
 #[test]
@@ -308,8 +311,6 @@ fn damage_that_a_backup_meets_while_open_fails_it_and_nothing_else() {
     for (text, damage) in ["value 050", "a long value"]
         .map(|text| damages.map(|it| (text, it)))
         .concat()
-        .into_iter()
-        .step_by(small_or_full(4, 1))
     {
         let dir = populated();
         let mut storage = open(dir.path());
@@ -416,26 +417,24 @@ fn replaced_blobs_do_not_grow_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
     let key = |n: u32| format!("data/blob/{n}");
-    let count = small_or_full(80, 200);
-    for n in 1..count {
+    for n in 1..200 {
         storage
             .write(&[item(&key(n), vec![7; 60_000]), item(&key(n - 1), "")])
             .unwrap();
     }
     let len = fs::metadata(dir.path().join(ITEMS)).unwrap().len();
-    assert!(len < 3 << 20, "{len} bytes after writing {count} blobs");
+    assert!(len < 3 << 20, "{len} bytes after writing 12 MB");
 }
 
 #[test]
 fn file_shrinks_after_deletions_that_span_a_restart() {
-    const BLOB_LEN: usize = small_or_full(16_000, 33_000);
     let dir = tempfile::tempdir().unwrap();
     let blobs = |numbers: std::ops::Range<u32>, len| -> Vec<_> {
         let blob = |n| item(&format!("data/blob/{n:03}"), vec![7; len]);
         numbers.map(blob).collect()
     };
     let file_len = || fs::metadata(dir.path().join(ITEMS)).unwrap().len();
-    open(dir.path()).write(&blobs(0..200, BLOB_LEN)).unwrap();
+    open(dir.path()).write(&blobs(0..200, 33_000)).unwrap();
     let peak = file_len();
     // Neither deletion reaches a third on its own, and the last blob stays at the end of the file.
     open(dir.path()).write(&blobs(0..50, 0)).unwrap();
@@ -445,7 +444,7 @@ fn file_shrinks_after_deletions_that_span_a_restart() {
     storage.write(&blobs(95..199, 0)).unwrap();
     assert!(file_len() < 1 << 20, "{} of {peak}", file_len());
     let last = storage.read(b"data/blob/199").unwrap();
-    assert_eq!(last, Some(vec![7; BLOB_LEN].into()));
+    assert_eq!(last, Some(vec![7; 33_000].into()));
 }
 
 #[test]

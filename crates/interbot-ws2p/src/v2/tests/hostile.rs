@@ -192,7 +192,7 @@ fn message_sender_must_match_authenticated_peer_of_encrypted_session() {
 
 #[test]
 fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
-    let [a, b] = ["a", "b"].map(|branch| chain(300, branch));
+    let (a, b) = (chain(300, "a"), chain(300, "b"));
     let last = a.stamp(249).unwrap();
     let blocks = |store: &MemoryChain, range: core::ops::Range<usize>| store.0[range].to_vec();
     let swapped = [
@@ -216,7 +216,7 @@ fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
     ]
     .concat();
     // A validly signed block can have the maximum number, which must not overflow.
-    let (greatest, _) = block(u64::MAX, "a", [0; 32]);
+    let greatest = block(u64::MAX, "a", [0; 32]);
     let range = Query::Blocks { count: 5, from: 10 };
     for (query, texts, is_valid) in [
         (Query::Chunk { last }, blocks(&a, 0..250), true),

@@ -59,16 +59,19 @@ fn network(configs: Vec<Ws2pConfig>) -> Ws2pNetwork {
 fn chain(count: u64, branch: &str) -> MemoryChain {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
-        let (block, hash) = block(number, branch, previous);
-        previous = hash;
+        let block = block(number, branch, previous);
+        previous = Document::from_json(DocumentKind::Block, &block, "g1", &RustCrypto)
+            .unwrap()
+            .stamp()
+            .hash;
         block
     });
     MemoryChain(blocks.collect())
 }
 
-/// Returns a signed Duniter block and its hash. `branch` goes into its `parameters` field, so that
+/// Returns a signed Duniter block for tests. `branch` goes into its `parameters` field, so that
 /// different forks get different hashes.
-fn block(number: u64, branch: &str, previous: [u8; 32]) -> (String, [u8; 32]) {
+fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     let issuer = ScriptedPeer::new("9");
     let hex_hash = |hash| Blockstamp { number: 0, hash }.to_string().split_off(2);
     let key = issuer.key().to_string();
@@ -83,11 +86,10 @@ fn block(number: u64, branch: &str, previous: [u8; 32]) -> (String, [u8; 32]) {
     let inner = hex_hash(crate::block::content_hash(block.as_object().unwrap()).unwrap());
     let text = format!("InnerHash: {inner}\nNonce: 1\n");
     let signature = issuer.sign(&text);
-    let hash = sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"]);
-    block["hash"] = hex_hash(hash).into();
+    block["hash"] = hex_hash(sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"])).into();
     block["inner_hash"] = inner.into();
     block["signature"] = signature.into();
-    (block.to_string(), hash)
+    block.to_string()
 }
 
 /// A fake unencrypted WS2P version 2 peer, whose messages the test builds by hand.

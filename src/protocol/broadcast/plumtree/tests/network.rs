@@ -3,7 +3,6 @@
 use alloc::collections::BTreeSet;
 
 use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, TestNetwork};
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::*;
@@ -148,7 +147,7 @@ fn each_node_gets_one_copy_of_broadcast_after_plumtree_converges() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(8, 64)))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// Tests that Plumtree survives link failures during concurrent broadcasts: afterwards peers
     /// agree on which links are eager, and a broadcast needs fewer than three copies per node.

@@ -1,11 +1,10 @@
 //! Tests of the replication, storage and deletion of blobs.
 
 use interbot_testkit::network::{Interceptor, Simulation};
-use interbot_testkit::small_or_full;
 
 use super::network::*;
 use super::*;
-use crate::crypto::InsecureSigner;
+use crate::crypto::InsecureCrypto;
 use crate::protocol::data::entry::UnsignedEntry;
 use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN};
 use crate::storage::BLOB_PREFIX;
@@ -72,10 +71,9 @@ fn load(sim: &mut ReplicaSim, bot: usize, hash: ValueHash) -> Vec<Option<Bytes>>
 
 /// Returns a message that pushes an entry of `author` without its blob.
 fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMessage {
-    let id = identity(author).id();
     let version = EntryVersion::at(sim.clock(author).wall);
     let entry = UnsignedEntry {
-        author: id,
+        author: identity(author).id(),
         version,
         since: version,
         expiry: None,
@@ -83,7 +81,10 @@ fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMes
         key,
         value: Some(value),
     };
-    let signed = entry.sign(&community(), &InsecureSigner(*id.as_bytes()));
+    let signed = entry.sign(
+        &community(),
+        &*InsecureCrypto.signer(identity(author).seed()),
+    );
     DataMessage::Entry {
         signed: signed.bytes().clone(),
         value: Bytes::new(),
@@ -220,8 +221,7 @@ fn overwritten_blobs_are_collected_by_size() {
         sim.put(0, &format!("{key}"), "short");
     }
     let constant = blob(0, 2_000);
-    let rounds = small_or_full(60, 200);
-    for round in 1..=rounds {
+    for round in 1..=200 {
         sim.put(0, "hot", blob(round, MAX_VALUE_LEN));
         sim.put(0, "constant", constant.clone());
         sim.run_for(Duration::from_millis(50));
@@ -239,9 +239,7 @@ fn overwritten_blobs_are_collected_by_size() {
     );
     sim.run_for(60 * SECOND);
     for bot in 0..2 {
-        assert!(
-            has_blob(&sim, bot, &constant) && has_blob(&sim, bot, &blob(rounds, MAX_VALUE_LEN))
-        );
+        assert!(has_blob(&sim, bot, &constant) && has_blob(&sim, bot, &blob(200, MAX_VALUE_LEN)));
         let replica = sim.replica(bot);
         let referenced: usize = replica
             .store

@@ -4,7 +4,6 @@ use alloc::rc::Rc;
 use core::cell::Cell;
 
 use interbot_testkit::network::{Interceptor, Rng, Simulation};
-use interbot_testkit::small_or_full;
 
 use super::network::*;
 use super::*;
@@ -123,8 +122,8 @@ fn delete(sim: &mut ReplicaSim, bot: usize, key: &str) {
 #[test]
 fn honest_members_sync_despite_byzantine_member() {
     for attack in 0..attacks(0).len() {
-        for &bots in small_or_full(&[3][..], &[3, 4, 7]) {
-            for byzantine in [0, 1, bots - 1].into_iter().take(small_or_full(1, 3)) {
+        for bots in [3, 4, 7] {
+            for byzantine in [0, 1, bots - 1] {
                 let (name, interceptor) = attacks(byzantine).remove(attack);
                 std::println!("bot {byzantine} of {bots} {name}");
                 let mut sim = ReplicaSim::new(bots, attack as u64);
@@ -257,13 +256,13 @@ fn latest_merkle_root_query_is_deduplicated_however_old() {
 fn flood_of_sync_requests_uses_bounded_resources_at_responder() {
     let mut sim = ReplicaSim::new(3, 1);
     sim.link(0, 1);
-    for key in 0..small_or_full(200, 2_000) {
+    for key in 0..2_000 {
         sim.put(1, &format!("{key}"), "value");
     }
     sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
     let (now, link) = (sim.clock(1), link_to(&sim, 1, 0));
     // Each request states a different entry count, so each needs its own response.
-    let accepted = (0..small_or_full(1_000, 10_000_u32)).filter(|entries| {
+    let accepted = (0..10_000_u32).filter(|entries| {
         let request = [&[1, 0][..], &entries.to_be_bytes(), &[7; 8]].concat();
         let request = DataMessage::SyncRequest(request.into());
         sim.replica(1).handle_message(now, link, request).is_ok()

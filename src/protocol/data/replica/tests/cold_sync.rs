@@ -4,7 +4,6 @@ use alloc::rc::Rc;
 use core::cell::Cell;
 
 use interbot_testkit::network::{LinkConfig, Simulation};
-use interbot_testkit::small_or_full;
 
 use super::blobs::{blob, has_blob};
 use super::network::*;
@@ -47,7 +46,6 @@ fn cold_sync_of_any_value_length_takes_few_round_trips_and_little_upload() {
         (3_000, 1_025),
         (200, 60_000),
     ] {
-        let count = count / small_or_full(10, 1);
         let mut sim = populated(2, count, length);
         let [downloaded, uploaded] = [0, 1].map(|bot| count_sent(&mut sim, bot));
         sim.connect(0, 1, LinkConfig::new(ROUND_TRIP / 2));
@@ -90,8 +88,7 @@ fn cold_sync_lasting_minutes_is_not_duplicated_by_responder() {
     assert!(uploaded.get() < downloaded.get() / 50, "{uploaded:?}");
 }
 
-/// Tests the backpressure with more blobs than may wait at a time, at full size in both
-/// directions.
+/// Tests the backpressure in both directions, with more blobs than may wait at a time.
 #[test]
 fn sync_of_more_blobs_than_may_wait_drops_nothing() {
     const COUNT: usize = 8_500;
@@ -99,7 +96,7 @@ fn sync_of_more_blobs_than_may_wait_drops_nothing() {
     sim.bandwidth = 2_000_000;
     // Bot 1 downloads the entries. Bot 2 never initiates a session, so they are uploaded to it.
     sim.filter_sent(2, |message| !matches!(message, DataMessage::SyncRequest(_)));
-    for bot in 1..=small_or_full(1, 2) {
+    for bot in [1, 2] {
         let link = sim.link(0, bot);
         let deadline = sim.net.now() + 60 * SECOND;
         while sim.replica(bot).status().entries < COUNT as u64 {

@@ -1,7 +1,6 @@
 //! Tests that honest replicas converge, and that they report their sync state correctly.
 
 use interbot_testkit::network::Simulation;
-use interbot_testkit::small_or_full;
 
 use super::network::*;
 use super::*;
@@ -29,15 +28,14 @@ fn two_replicas_sync_with_each_other() {
 #[test]
 fn sync_session_does_not_time_out_merely_because_link_is_slow() {
     let mut sim = ReplicaSim::new(2, 1);
-    let (keys, bandwidth) = small_or_full((1_000, 2_500), (2_000, 5_000));
-    sim.bandwidth = bandwidth;
-    for key in 0..keys {
+    sim.bandwidth = 5_000;
+    for key in 0..2_000 {
         sim.put(0, &format!("{key}"), "value");
     }
     // Bot 1 never initiates a session, so bot 0 has to upload all entries.
     sim.filter_sent(1, |message| !matches!(message, DataMessage::SyncRequest(_)));
     sim.link(0, 1);
-    while sim.replica(1).status().entries < keys {
+    while sim.replica(1).status().entries < 2_000 {
         sim.run_for(SECOND);
         let replica = sim.replica(0);
         for link in replica.peers.keys() {
@@ -53,7 +51,7 @@ fn sync_session_does_not_time_out_merely_because_link_is_slow() {
 
 #[test]
 fn replicas_in_tree_topology_sync_and_stay_synced_by_push() {
-    for seed in 0..small_or_full(1, 5) {
+    for seed in 0..5 {
         let mut sim = ReplicaSim::new(15, seed);
         for bot in 0..15 {
             sim.put(bot, "name", format!("bot {bot}"));
@@ -166,7 +164,7 @@ fn replicas_in_ring_topology_forward_each_entry_once() {
 
 #[test]
 fn healed_partition_merges_writes_and_emits_merged_event() {
-    heal_partition(0..small_or_full(1, 2));
+    heal_partition(0..2);
 }
 
 #[test]
@@ -201,36 +199,31 @@ fn heal_partition(seeds: core::ops::Range<u64>) {
 
 #[test]
 fn new_members_sync_under_continuous_writes() {
-    join_under_continuous_writes(0..1, small_or_full(20, 100), small_or_full(1, 5));
+    join_under_continuous_writes(0..1);
 }
 
 #[test]
 #[ignore = "slow; run by .ci/long"]
 fn new_members_sync_under_continuous_writes_for_more_seeds() {
-    join_under_continuous_writes(1..4, 100, 5);
+    join_under_continuous_writes(1..4);
 }
 
-/// Connects a new member every `interval` steps of 100 ms.
-fn join_under_continuous_writes(
-    seeds: core::ops::Range<u64>,
-    interval: usize,
-    writes_per_step: usize,
-) {
+fn join_under_continuous_writes(seeds: core::ops::Range<u64>) {
     for seed in seeds {
         let mut sim = ReplicaSim::new(14, seed);
         sim.connect_tree(0..10, 3);
         sim.run_until_synced(&Vec::from_iter(0..10), SYNC_TIMEOUT);
         let mut writes = 0;
-        for step in 0..6 * interval {
-            for _ in 0..writes_per_step {
+        for step in 0..600 {
+            for _ in 0..5 {
                 // With so few keys, most writes replace a recent entry.
                 let (bot, key) = (sim.net.rng.usize(..10), sim.net.rng.u8(..20));
                 writes += 1;
                 sim.put(bot, &format!("{key}"), format!("{writes}"));
             }
-            // Bots 13 down to 10 connect in turn.
-            if step % interval == interval / 2 && step < 4 * interval {
-                sim.link(13 - step / interval, step / interval);
+            // Bots 13 down to 10 connect at intervals of ten seconds.
+            if step % 100 == 50 && step < 400 {
+                sim.link(13 - step / 100, step / 100);
             }
             sim.run_for(Duration::from_millis(100));
         }
@@ -312,7 +305,7 @@ fn old_entry_lost_from_disk_is_restored_by_sync() {
     sim.connect_tree(0..4, 1);
     sim.put(1, "old", "something rare");
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
-    sim.run_for(small_or_full(1, 5) * 24 * 3_600 * SECOND);
+    sim.run_for(5 * 24 * 3_600 * SECOND);
     sim.crash_keeping_writes(0, |_| true);
     let items = &mut sim.net.disk_mut(0).items;
     let before = items.len();

@@ -2,7 +2,6 @@
 //! effect on a replica.
 
 use bytes::BytesMut;
-use interbot_testkit::small_or_full;
 use interbot_testkit::vectors::{check, hex, with};
 use serde_json::{Value as Json, json};
 
@@ -308,8 +307,7 @@ fn data_message_with_flipped_bit_has_no_effect() {
         let baseline = drain_effects(&mut ready());
         let good = encode(&message);
         // Beyond the header of a long message, every ninth bit is enough.
-        let bits = (0..8 * good.len()).filter(|bit| *bit < 8 * 300 || bit % 9 == 0);
-        for bit in bits.step_by(small_or_full(61, 1)) {
+        for bit in (0..8 * good.len()).filter(|bit| *bit < 8 * 300 || bit % 9 == 0) {
             let mut changed = good.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
             if let Ok(message) = DataMessage::decode(&changed.into()) {

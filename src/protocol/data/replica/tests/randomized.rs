@@ -4,7 +4,6 @@
 use alloc::collections::BTreeMap;
 
 use interbot_testkit::network::{Rng, Simulation};
-use interbot_testkit::small_or_full;
 
 use super::network::*;
 use super::*;
@@ -161,14 +160,14 @@ fn run_crash_scenario(seed: u64) {
 
 #[test]
 fn partitions_with_writes_on_both_sides_converge() {
-    for seed in 0..small_or_full(4, 30) {
+    for seed in 0..30 {
         run_partition_scenario(seed);
     }
 }
 
 #[test]
 fn durable_writes_survive_random_crashes() {
-    for seed in 0..small_or_full(2, 30) {
+    for seed in 0..30 {
         run_crash_scenario(seed);
     }
 }

@@ -1,7 +1,5 @@
 //! Tests of counters (E-13).
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 use crate::protocol::data::store::counter::{MAX_COUNTED_SHARDS, MAX_OWN_SHARDS};
 
@@ -19,7 +17,7 @@ fn counted_shards(store: &EntryStore) -> u64 {
 #[test]
 fn folding_keeps_total_and_bounds_shards_of_bot_that_restarts_daily() {
     let [mut author, mut other] = [1, 2].map(synchronised_store);
-    for day in 1..=small_or_full(70, 200) {
+    for day in 1..=200 {
         let now = after(day * DAY);
         assert_eq!(add(&mut author, now, day, 1), Ok(()));
         run_for_days(&mut author, 1, now);

@@ -3,8 +3,6 @@
 
 use alloc::format;
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 use crate::protocol::data::store::gc::STEP_ENTRIES;
 
@@ -12,8 +10,7 @@ use crate::protocol::data::store::gc::STEP_ENTRIES;
 fn gc_bounds_tombstones_and_keeps_live_values() {
     let [mut author, mut other] = [1, 2].map(synchronised_store);
     let (mut max_len, mut first) = (0, None);
-    let days = small_or_full(70, 365);
-    for day in 0..days {
+    for day in 0..365 {
         let now = after(day * DAY);
         for key in 10 * day..10 * day + 10 {
             if key >= 90 {
@@ -39,7 +36,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
         assert_eq!(author.root(), other.root(), "{day}");
         max_len = max_len.max(author.len());
     }
-    let now = after(days * DAY);
+    let now = after(365 * DAY);
     // 91 values, and the tombstones of the retention period and of the time until a renewal pays.
     assert!(max_len < 91 + 300 + 100, "{max_len}");
     assert_eq!(

@@ -2,8 +2,6 @@
 
 use alloc::format;
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 use crate::protocol::data::Governance;
 use crate::protocol::data::store::history::{
@@ -361,30 +359,25 @@ fn crash_while_entries_move_to_and_from_pages_ends_in_same_state_after_restart()
 
 #[test]
 fn voided_flood_is_not_loaded_at_a_start_and_can_be_purged() {
-    const KEYS: u64 = small_or_full(500, 2_000);
-    const MIN_BYTES: u64 = KEYS * 1_000;
     let (mut store, mut disk) = (store(1), Disk::default());
     put(&mut store, T0, TOPICS, "a", "first");
     put(&mut store, T0, TOPICS, "a", "second");
-    write_keys(&mut store, KEYS as usize, 0, &kilobyte(0));
+    write_keys(&mut store, 2_000, 0, &kilobyte(0));
     let removal = policy_without_4(Some(UnixMillis(0)));
     store.set_policy(T0, removal.clone());
     disk.run(&mut store);
     disk.loads = 0;
     let mut store = disk.restart(T0, removal);
     assert!(disk.loads == 0 && disk.resident_bytes() < MAX_TAIL_ENTRIES * 1_300);
-    assert_eq!(
-        disk.clone().restart(T0, policy(&[1, 4])).len(),
-        KEYS as usize + 1
-    );
+    assert_eq!(disk.clone().restart(T0, policy(&[1, 4])).len(), 2_001);
 
     store.purge_history(7, id(4));
     let events = disk.run(&mut store);
     assert!(matches!(
         events[..],
         [StoreEvent::HistoryPurged {
-            entries: KEYS,
-            bytes: MIN_BYTES..,
+            entries: 2_000,
+            bytes: 2_000_000..,
             ..
         }]
     ));

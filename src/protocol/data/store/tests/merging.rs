@@ -1,6 +1,5 @@
 //! CRDT properties: the merged state does not depend on the order or repetition of entries.
 
-use interbot_testkit::small_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
@@ -58,10 +57,6 @@ fn merge_all(from: &EntryStore, to: &mut EntryStore) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(
-        small_or_full(24, ProptestConfig::default().cases)
-    ))]
-
     #[test]
     fn merging_entries_in_any_order_yields_their_union((signed_entries, all, some) in deliveries()) {
         let mut stores = [store(1), store(2)];

@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeMap;
 
-use interbot_testkit::small_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -267,7 +266,7 @@ fn restoring_store_ignores_storage_items_of_other_subsystems() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(10, 64)))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// Tests that after a crash following any storage write, the store still has every
     /// entry that it pushed to neighbours, and that a complete restore gives the same Merkle root.

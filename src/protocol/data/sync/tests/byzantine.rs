@@ -1,6 +1,5 @@
 //! Tests of sync sessions with Byzantine peers and adversarially chosen keys.
 
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::super::encoding::{RequestTag, SyncRequest, SyncResponse, encode_entries};
@@ -114,19 +113,14 @@ fn sync_session_with_byzantine_responder_terminates() {
         }
         _ => response,
     };
-    let mut outcomes = vec![
+    let outcomes = [
         run_against(too_many(u32::MAX)),
-        run_against(wrong_hash),
         run_against(too_many(0)),
+        run_against(estimator(0)),
+        run_against(estimator(0xff)),
+        run_against(wrong_hash),
+        run_against(hidden),
     ];
-    // Like the last one, these attacks prolong a session by thousands of requests.
-    if small_or_full(false, true) {
-        outcomes.extend([
-            run_against(estimator(0)),
-            run_against(estimator(0xff)),
-            run_against(hidden),
-        ]);
-    }
     for (index, (outcome, requests, _)) in outcomes.iter().enumerate() {
         std::println!("attack {index}: {outcome:?} after {requests} requests");
         assert_eq!(*outcome, SyncOutcome::Aborted);
@@ -244,7 +238,7 @@ fn any_response() -> impl Strategy<Value = SyncResponse> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(10, 100)))]
+    #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
     fn sync_requests_and_responses_round_trip_through_encoding(request in any_request(), response in any_response()) {

@@ -1,8 +1,6 @@
 //! Tests of how many round trips and bytes a Merkle-tree sync session needs, for several kinds and
 //! sizes of difference between the trees.
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 /// The way in which the two Merkle trees of a test sync session differ.
@@ -81,10 +79,8 @@ enum Prior {
 #[test]
 fn sync_session_stays_within_round_trip_and_byte_budgets() {
     use {DiffKind::*, Prior::*};
-    let mut common = TestStore::new((0..10_000).map(|number| entry(number, 1)));
-    // The clones inherit the cached hashes.
-    common.tree.root();
-    let runs = small_or_full(1, 10);
+    let common = TestStore::new((0..10_000).map(|number| entry(number, 1)));
+    let runs = 10;
     // The bounds are the median and maximum round trips, and the median bytes as a percentage of 72
     // bytes per differing entry.
     for (prior, kind, differences, trips, percent) in [
@@ -125,14 +121,10 @@ fn sync_session_stays_within_round_trip_and_byte_budgets() {
 /// The responder has gone on writing since it announced its number of entries.
 #[test]
 fn outdated_estimate_costs_few_round_trips() {
-    let gap = small_or_full(2_000, 10_000_u64);
-    let mut initiator = TestStore::new((0..5 * gap).map(|number| entry(number, 1)));
-    let mut responder = TestStore::new((0..6 * gap).map(|number| entry(number, 1)));
-    let (outcome, cost) = run_session(&mut initiator, &mut responder, gap as u32 / 10);
-    assert_eq!(
-        (outcome, cost.received),
-        (SyncOutcome::Converged, gap as usize)
-    );
+    let mut initiator = TestStore::new((0..50_000).map(|number| entry(number, 1)));
+    let mut responder = TestStore::new((0..60_000).map(|number| entry(number, 1)));
+    let (outcome, cost) = run_session(&mut initiator, &mut responder, 1_000);
+    assert_eq!((outcome, cost.received), (SyncOutcome::Converged, 10_000));
     assert!(cost.round_trips <= 10, "{cost:?}");
 }
 
@@ -151,18 +143,16 @@ fn keys_with_shared_prefix_sync_in_few_round_trips() {
     assert!(cost.round_trips <= 9, "{cost:?}");
 }
 
-/// Almost all subtrees are empty, although the counts suggest that each has many entries. At full
-/// size, the flood is a member's whole quota.
+/// Almost all subtrees are empty, although the counts suggest that each has many entries.
 #[test]
-fn flood_of_keys_with_shared_prefix_reaches_a_small_tree() {
-    const KEYS: u32 = small_or_full(5_000, 100_000);
-    let flood = (0..u64::from(KEYS)).map(|number| {
+fn whole_quota_of_keys_with_shared_prefix_reaches_a_small_tree() {
+    let flood = (0..100_000).map(|number| {
         let mut entry = entry(1 << 20 | number, 1);
         entry.key.0[0] = 0xff;
         entry
     });
     let mut responder = TestStore::new(flood.chain([entry(0, 1)]));
-    for (local, estimate) in [(0, 0), (1, 0), (0, KEYS), (1, KEYS)] {
+    for (local, estimate) in [(0, 0), (1, 0), (0, 100_000), (1, 100_000)] {
         let mut initiator = TestStore::new((0..local).map(|number| entry(number, 1)));
         let (outcome, cost) = run_session(&mut initiator, &mut responder, estimate);
         assert_eq!(outcome, SyncOutcome::Converged, "{cost:?}");

@@ -1,7 +1,6 @@
 //! Tests of Merkle-tree sync sessions between honest peers, including interruptions and concurrent
 //! writes.
 
-use interbot_testkit::small_or_full;
 use proptest::prelude::*;
 
 use super::*;
@@ -68,18 +67,17 @@ fn sync_resolves_single_differing_entry_with_first_response() {
 
 #[test]
 fn syncing_all_entries_to_empty_merkle_tree_has_low_byte_overhead() {
-    let count: usize = small_or_full(5_000, 20_000);
-    let responder = TestStore::new((0..count as u64).map(|number| entry(number, 1)));
+    let responder = TestStore::new((0..20_000).map(|number| entry(number, 1)));
     let cost = assert_converges(&mut TestStore::new([]), &mut responder.clone(), 0);
-    assert_eq!(cost.received, count);
+    assert_eq!(cost.received, 20_000);
     assert!(
-        cost.request_bytes + cost.response_bytes < count * 72 * 104 / 100,
+        cost.request_bytes + cost.response_bytes < 20_000 * 72 * 104 / 100,
         "{cost:?}"
     );
     // The same holds if the responder is the empty side.
     let cost = assert_converges(&mut responder.clone(), &mut TestStore::new([]), 0);
     assert!(
-        cost.request_bytes + cost.response_bytes < count * 72 * 106 / 100,
+        cost.request_bytes + cost.response_bytes < 20_000 * 72 * 106 / 100,
         "{cost:?}"
     );
 }
@@ -152,21 +150,18 @@ fn next_sync_session_completes_an_interrupted_one() {
         if finished {
             break;
         }
-        // Interrupt seven times as often during the first 30 messages as later.
-        let stride = if messages < 30 { 1 } else { 7 };
-        messages += stride * small_or_full(10, 1);
+        // Interrupt after each of the first 30 messages, and then after every seventh.
+        messages += if messages < 30 { 1 } else { 7 };
     }
     assert!(messages > 30);
 }
 
 #[test]
 fn interrupted_bulk_sync_resumes_instead_of_restarting() {
-    let (held, missing) = small_or_full((9_000, 6_000), (60_000, 40_000));
-    let count = held as u64 + u64::from(missing);
-    let mut responder = TestStore::new((0..count).map(|number| entry(number, 1)));
+    let mut responder = TestStore::new((0..100_000).map(|number| entry(number, 1)));
     // A bulk transfer delivers entries in key order, so the initiator holds a prefix of them.
-    let mut initiator = TestStore::new(responder.entries().into_iter().take(held));
-    assert_converges(&mut initiator, &mut responder, missing);
+    let mut initiator = TestStore::new(responder.entries().into_iter().take(60_000));
+    assert_converges(&mut initiator, &mut responder, 40_000);
 }
 
 #[test]
@@ -236,7 +231,7 @@ fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(8, 100)))]
+    #![proptest_config(ProptestConfig::with_cases(100))]
 
     /// Tests that even after an interrupted sync session with concurrent writes, one further
     /// session in each direction leaves both trees with the newest version of every key.

@@ -4,7 +4,6 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use interbot_testkit::small_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -169,7 +168,7 @@ fn check(tree: &mut Tree, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(small_or_full(2, 64)))]
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
     fn merkle_tree_matches_reference_model(steps in vec(steps(), 0..300)) {

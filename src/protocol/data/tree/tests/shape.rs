@@ -2,8 +2,6 @@
 
 use allocation_counter::measure;
 
-use interbot_testkit::small_or_full;
-
 use super::*;
 
 /// Returns `base` with one bit flipped, so that the two keys have a common prefix of `shared` bits.
@@ -311,8 +309,7 @@ fn subtree_hash_rejects_unsorted_duplicate_or_out_of_prefix_entries() {
 
 #[test]
 fn trie_uses_at_most_120_bytes_per_entry() {
-    let count = small_or_full(20_000, 100_000);
-    let all = entries(0..count);
+    let all = entries(0..100_000);
     let (mut built, mut grown) = (None, Trie::build(&[], 0));
     let ordered = sorted(all.clone());
     let at_start = measure(|| built = Some(Trie::build(&ordered, 0)));
@@ -321,7 +318,7 @@ fn trie_uses_at_most_120_bytes_per_entry() {
             grown.insert(*entry, 0);
         }
     });
-    let per_entry = [at_start, by_insertion].map(|memory| memory.bytes_current / count as i64);
+    let per_entry = [at_start, by_insertion].map(|memory| memory.bytes_current / 100_000);
     assert!(per_entry.iter().all(|bytes| *bytes <= 120), "{per_entry:?}");
 }
 

@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use super::*;
 use interbot_testkit::vectors::{check, hex};
 
-fn hashes(tree: &mut Tree) -> Value {
+fn tree(count: u64) -> Value {
+    let mut tree = Tree::build(SEED, entries(0..count));
     let (hash, root) = (tree.subtree_hash(&Prefix::ALL), tree.root());
-    json!({ "entries": tree.len(), "hash": hex(&hash.0), "root": hex(&root.0) })
+    json!({ "entries": count, "hash": hex(&hash.0), "root": hex(&root.0) })
 }
 
 fn symbol(number: u64) -> Value {
@@ -27,25 +28,22 @@ fn symbol(number: u64) -> Value {
     })
 }
 
-fn sketch((tree, bits): (&Tree, u16)) -> Value {
+fn sketch((count, bits): (u64, u16)) -> Value {
     let prefix = Prefix::new(&TreeKey([0xa5; 32]), bits);
-    let cells = tree.sketch_cells(&prefix, SketchShape::LONGEST);
+    let cells = Tree::build(SEED, entries(0..count)).sketch_cells(&prefix, SketchShape::LONGEST);
     let cells: Vec<_> = cells
         .into_iter()
         .map(|cell| hex(&cell.to_be_bytes()))
         .collect();
-    json!({ "entries": tree.len(), "bits": bits, "cells": cells })
+    json!({ "entries": count, "bits": bits, "cells": cells })
 }
 
 #[test]
 fn merkle_tree_test_vectors_are_up_to_date() {
-    let mut built =
-        [0, 1, 16, 17, 1_000, 100_000].map(|count| Tree::build(SEED, entries(0..count)));
-    let trees = built.each_mut().map(hashes);
-    let [.., medium, large] = &built;
+    let trees = [0, 1, 16, 17, 1_000, 100_000].map(tree);
     let (symbols, sketches) = (
         [0, 1, 2, 99_999].map(symbol),
-        [(medium, 0), (large, 3), (large, 11)].map(sketch),
+        [(1_000, 0), (100_000, 3), (100_000, 11)].map(sketch),
     );
     let value =
         json!({ "seed": hex(&SEED), "symbols": symbols, "trees": trees, "sketches": sketches });
