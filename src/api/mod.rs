@@ -36,8 +36,8 @@
 //!   [`MemberRecord`](crate::membership::MemberRecord) and
 //!   [`ProposalRecord`](crate::membership::ProposalRecord) with what else this bot knows.
 //! - With the features `serde` and `schemars`, all types have a JSON form and a JSON Schema.
-//!   Enumerations are `snake_case` tokens. English text for people is only in fields named
-//!   `message`, `hint`, `summary`, `warning` and `warnings`.
+//!   Enumerations are `snake_case` tokens. English text for people is in fields such as `message`,
+//!   `hint`, `summary`, `help`, `paused` and `warning`.
 
 /// Applies the derives and the JSON conventions that all API types share.
 macro_rules! api_types {

@@ -154,8 +154,8 @@ impl Replica {
     /// `items` may be in any order, and keys that do not start with `data/` are ignored. `seed`
     /// must be 32 fresh random bytes on every start.
     ///
-    /// Also returns the keys of corrupted items. Sync sessions recover their entries from other
-    /// members.
+    /// Also returns the keys of corrupted items. Sync sessions recover those of their entries that
+    /// other members have.
     #[must_use]
     pub fn restore(
         crypto: Arc<dyn CryptoProvider>,
