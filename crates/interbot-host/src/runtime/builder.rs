@@ -353,9 +353,10 @@ impl Builder {
 
     /// Starts the bot in a task of the current tokio runtime, which needs I/O and time enabled.
     ///
-    /// The future completes when the stored state is loaded. A new member is not admitted yet at
-    /// that point; see [`Bot::ready`]. The bot serves its [control socket](crate::control). If the
-    /// directory cannot hold one, it emits a warning and runs without.
+    /// The future completes when the stored state is loaded, and a new community, member list or
+    /// application is durable. A new member is not admitted yet at that point; see [`Bot::ready`].
+    /// The bot serves its [control socket](crate::control). If the directory cannot hold one, it
+    /// emits a warning and runs without.
     ///
     /// # Errors
     ///
@@ -520,7 +521,9 @@ impl Builder {
             .into_iter()
             .map(|register| register(&bot))
             .collect();
-        EventLoop::new(node, driver, clock, storage, network, signal).spawn();
+        EventLoop::new(node, driver, clock, storage, network, signal)
+            .spawn()
+            .await?;
         if let Err(error) = futures_util::future::try_join_all(registrations).await {
             let _ = bot.stop().await;
             return Err(error);

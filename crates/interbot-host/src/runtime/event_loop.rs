@@ -167,8 +167,16 @@ impl EventLoop {
         }
     }
 
-    /// Runs the node in a new task until it stops.
-    pub(super) fn spawn(self) {
+    /// Runs the node in a new task until it stops. Before that, stores what the node has written
+    /// while it was opened, and fails if the storage does.
+    pub(super) async fn spawn(mut self) -> Result<(), Error> {
+        // Those writes can be a new community, member list or application. If the process were
+        // killed without them, a bot that has reported its start would have nothing to resume.
+        if let Err(error) = self.store_pending_writes().await {
+            self.close(Err(error.clone())).await;
+            return Err(error);
+        }
+
         let mut guard = StopOnDrop(Some(self));
         tokio::spawn(async move {
             let Some(event_loop) = &mut guard.0 else {
@@ -179,6 +187,19 @@ impl EventLoop {
                 event_loop.close(outcome).await;
             }
         });
+        Ok(())
+    }
+
+    /// Executes the node's actions, and waits until their writes are durable.
+    async fn store_pending_writes(&mut self) -> Result<(), Error> {
+        self.drain();
+        if self.storage.submit() {
+            for input in poll_fn(|cx| self.storage.poll_batch(cx)).await? {
+                let _ = self.node.handle(self.clock.now(), input);
+                self.drain();
+            }
+        }
+        Ok(())
     }
 
     /// Returns when the node has stopped, or the storage has failed.

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use interbot::prelude::*;
-use interbot_host::{Backup, Builder, DataDir};
+use interbot_host::{Backup, Builder, DataDir, MemoryStorage, Storage};
 
 use crate::support::*;
 
@@ -327,6 +327,31 @@ async fn blocked_disk_holds_up_writes_but_not_posts_or_reads() {
 
     storage.set_blocked(false);
     assert_eq!(soon(write).await, Ok(1));
+}
+
+#[tokio::test]
+async fn bot_that_is_killed_right_after_its_first_start_can_resume() {
+    let dirs = Dirs::new();
+    let invitation = invite(&dirs.create("ann").await).await;
+    for way in ["create", "join", "fixed_members"] {
+        let identity = new_identity();
+        let mut storage = MemoryStorage::default();
+        let builder = Builder::with_storage(identity.duplicate(), storage.clone());
+        let builder = match way {
+            "create" => builder.create(),
+            "join" => builder.join(&invitation),
+            _ => builder.fixed_members("test", [identity.id()]),
+        };
+        let bot = builder.start().await.unwrap();
+
+        // A kill would leave only what is stored at this moment.
+        let mut after_kill = MemoryStorage::default();
+        after_kill.write(&storage.load().unwrap()).unwrap();
+        bot.stop().await.unwrap();
+
+        let resumed = Builder::with_storage(identity, after_kill).start().await;
+        assert!(resumed.is_ok(), "{way}: {resumed:?}");
+    }
 }
 
 #[tokio::test]
