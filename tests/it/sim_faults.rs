@@ -257,6 +257,31 @@ fn invariants_hold_under_any_faults() {
     play::<6>(24, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
+/// The script ends by suspending all hosts for hours, to let the time catch up with a fast clock. A
+/// post has then reached most bots, which deliver it afterwards but can no longer supply it.
+#[test]
+fn suspension_between_arrival_and_delivery_excuses_a_post_that_is_not_forwarded() {
+    let script = r#"{"seed": 3850581649, "steps": [
+        {"after_ms": 287, "bot": 5, "do": {"fault": "partition"}},
+        {"after_ms": 30741, "bot": 2, "do": {"run": null}},
+        {"after_ms": 266, "bot": 7, "do": {"run": null}},
+        {"after_ms": 0, "bot": 0, "do": {"run": null}},
+        {"after_ms": 587, "bot": 0, "do": {"fault": {"set_drift": {"per_mille": 0}}}},
+        {"after_ms": 218, "bot": 5, "do": {"run": null}},
+        {"after_ms": 1846, "bot": 5, "do": {"run": null}},
+        {"after_ms": 5, "bot": 0, "do": {"fault": {"set_clock_offset": {"seconds": 25249}}}},
+        {"after_ms": 27, "bot": 0, "do": {"fault": {"set_disk_latency": {"ms": 343}}}},
+        {"after_ms": 9, "bot": 5, "do": {"fault": "heal"}}
+    ]}"#;
+    let script: Script<()> = serde_json::from_str(script).unwrap();
+    Sim::run(script.seed, async |sim| {
+        let posts = community::<8>(&sim).await;
+        sim.play(&script, |bot, ()| posts.clone().publish(bot))
+            .await;
+        posts.assert_recovered(&sim).await;
+    });
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn invariants_hold_under_many_more_faults() {

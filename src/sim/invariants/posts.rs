@@ -96,6 +96,8 @@ struct Receiver {
     subscriptions: Subscriptions,
     /// The posts of honest authors that the bot has sent or accepted since it last settled.
     handled: Vec<(Instant, PostId)>,
+    /// When each post first arrived in this run.
+    arrived: BTreeMap<PostId, Instant>,
     /// The posts that seemed older than this run (P-7.3), with the times of their arrival.
     misdated: BTreeMap<PostId, Instant>,
     /// The authors for which the bot has reported a gap in this run.
@@ -129,6 +131,7 @@ impl PostModel {
         receiver.order = Order::default();
         receiver.subscriptions.on_start();
         receiver.handled.clear();
+        receiver.arrived.clear();
         receiver.misdated.clear();
         receiver.gaps.clear();
     }
@@ -328,7 +331,7 @@ impl PostModel {
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].accepted.contains_key(id)
                     && !self.may_have_skipped(peer, id, *at)
-                    && !may_have_expired(net, bot, *at)
+                    && !self.may_have_expired(net, bot, id, *at)
             };
             if let Some((_, id)) = self.receivers[&bot].handled.iter().find(is_lost) {
                 let bot = subjects.name(bot);
@@ -354,20 +357,27 @@ impl PostModel {
             .any(|(other, arrived_at)| other == id || *arrived_at <= at);
         is_before_start || is_overtaken || (is_misdated && receiver.gaps.contains(&id.author))
     }
-}
 
-/// Returns `true` if `bot` may have evicted a post that it had at `at` from its cache (S-5) before
-/// a neighbour could request it, because its host skipped time while the post was in transit.
-fn may_have_expired(net: &Network, bot: usize, at: Instant) -> bool {
-    let skips = net.hosts[bot].cold.skips.iter();
-    let in_transit = skips.filter(|(began, _)| (at..=at + MAX_TRANSIT_TIME).contains(began));
-    let skipped: Duration = in_transit.map(|(_, length)| *length).sum();
-    skipped + MAX_TRANSIT_TIME >= CACHE_TIME
+    /// Returns `true` if `bot` may have evicted the post `id`, which it handled at `at`, from its
+    /// cache (S-5) before a neighbour could request it, because its host skipped time meanwhile.
+    fn may_have_expired(&self, net: &Network, bot: usize, id: &PostId, at: Instant) -> bool {
+        // A post enters the cache when it arrives. The host can be suspended before it is delivered.
+        let arrived_at = self.receivers[&bot].arrived.get(id).copied();
+        let in_transit = arrived_at.unwrap_or(at)..=at + MAX_TRANSIT_TIME;
+
+        let skips = net.hosts[bot].cold.skips.iter();
+        let skips = skips.filter(|(began, _)| in_transit.contains(began));
+        let skipped: Duration = skips.map(|(_, length)| *length).sum();
+        skipped + MAX_TRANSIT_TIME >= CACHE_TIME
+    }
 }
 
 impl Receiver {
-    /// Notes a post that seems older than this run of the bot, which may skip it (P-7.3).
+    /// Notes the arrival of a post, and whether it seems older than this run of the bot, which may
+    /// then skip it (P-7.3).
     fn on_receipt(&mut self, net: &Network, bot: usize, post: &Post) {
+        self.arrived.entry(post.id()).or_insert(net.now());
+
         let clocks = net.clocks(bot);
         let age = Duration::from_millis(clocks.wall.0.saturating_sub(post.time().0));
         let uptime = clocks.instant.since(self.local_start);
