@@ -154,6 +154,29 @@ fn full_tree_collects_the_entries_that_have_been_spare_for_longest() {
 }
 
 #[test]
+fn slow_clock_does_not_change_which_entries_a_full_tree_collects() {
+    let mut store = synchronised_store(1);
+    set_quota(&mut store, Quota::new(16, 1 << 20));
+    for key in 0..12 {
+        put(&mut store, T0, TOPICS, &format!("{key}"), "x");
+    }
+
+    // Ten days later the tree fills up with tombstones, and then a vandal deletes the values.
+    add_tombstones(&mut store, after(10 * DAY), 0..16);
+    let now = after(10 * DAY + 1_000);
+    let vandalism = (0..12).map(|key| signed_at(4, now, TOPICS, &format!("{key}"), &None));
+    merge_at(&mut store, now, &Vec::from_iter(vandalism));
+
+    // By the slow clock the tombstones are future entries, but the values are not.
+    put(&mut store, after(7 * DAY), NOTES, "new", "x");
+    assert_eq!(own_entries(&store), 24 + 1);
+
+    store.set_policy(now, policy_without_4(Some(UnixMillis(0))));
+    assert_eq!(count_values(&store, now), 12);
+    assert_consistent(&store);
+}
+
+#[test]
 fn full_tree_keeps_tombstone_that_hides_another_authors_value() {
     let mut store = synchronised_store(1);
     set_quota(&mut store, SMALL_QUOTA);
