@@ -265,6 +265,21 @@ fn deleted_value_is_collected_after_two_retention_periods_whatever_that_costs() 
 }
 
 #[test]
+fn deleted_value_with_a_future_version_is_collected_after_two_retention_periods() {
+    // The value is written with a fast clock, and keeps its version when it is redated.
+    let mut store = synchronised_store(1);
+    put(&mut store, after(3_650 * DAY), TOPICS, "a", "x");
+    assert_eq!(store.redate(T0).own, 1);
+
+    let now = after(MINUTE);
+    merge_at(&mut store, now, &[signed_at(2, now, TOPICS, "a", &None)]);
+    for (days, kept) in [(59, 1), (1, 0)] {
+        run_for_days(&mut store, days, now);
+        assert_eq!(own_entries(&store), kept);
+    }
+}
+
+#[test]
 fn values_that_look_expired_survive_a_collection_with_fast_clock() {
     let mut store = full_store();
     for key in (0..12).map(|key| format!("{key}")) {
