@@ -187,7 +187,8 @@ impl World {
                 self.owner(bot).back_on = day + 1 + self.below(30);
                 self.community.crash(bot);
             }
-            8..10 if self.living().len() > 3 => {
+            // The living bots include applicants. Without a member, nobody could admit them.
+            8..10 if self.living().len() > 3 && members.len() > 1 => {
                 self.owner(bot).is_dead = true;
                 self.community.crash(bot);
                 self.count("death");
