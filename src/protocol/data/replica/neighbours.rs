@@ -42,9 +42,9 @@ const MAX_CATCH_UP_ENTRIES: u64 = 600_000;
 /// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
 /// trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
-/// Base of the backoff after sync sessions that neither delivered entries nor made the replicas
-/// equal. It is doubled for each such session, including the first, up to
-/// [`MAX_SESSION_BACKOFF`].
+/// Base of the backoff after a sync session that did not make the replicas equal. It is
+/// doubled for each consecutive session that delivered no entries either, including the first, up
+/// to [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
 /// Time for which a neighbour's Merkle root must differ from the local one, without a productive
@@ -122,6 +122,15 @@ impl DataNeighbour {
         if self.sync_at.is_none_or(|scheduled| at < scheduled) {
             self.sync_at = Some(at);
         }
+    }
+
+    /// Returns the delay before the next session after one that did not converge.
+    fn backoff(&self) -> Duration {
+        // Ten doublings exceed the maximum, and keep the shift in range.
+        let doublings = self.unproductive_sessions.min(10);
+        SESSION_BACKOFF
+            .saturating_mul(1 << doublings)
+            .min(MAX_SESSION_BACKOFF)
     }
 
     /// Returns `true` if the neighbour seems to be running a session in which this bot responds.
@@ -340,11 +349,8 @@ impl DataNeighbours {
             // Neither side is known to lack entries, so the smaller id initiates.
             0 if self.local_id < neighbour.id => Duration::ZERO,
             0 => INITIATOR_WAIT,
-            // Earlier sessions have not helped, so back off. Ten doublings exceed the
-            // maximum, and keep the shift in range.
-            attempts => SESSION_BACKOFF
-                .saturating_mul(1 << attempts.min(10))
-                .min(MAX_SESSION_BACKOFF),
+            // Earlier sessions have not helped.
+            _ => neighbour.backoff(),
         };
         neighbour.schedule_session(now, delay);
 
@@ -541,8 +547,9 @@ impl DataNeighbours {
         }
     }
 
-    /// Updates the counts that determine the backoff and the choice of the next neighbour.
-    /// `accepted` is the number of new entries that the session delivered.
+    /// Updates the counts that determine the backoff and the choice of the next neighbour, and
+    /// schedules another session unless this one has converged. `accepted` is the number of
+    /// new entries that the session delivered.
     pub(super) fn on_session_ended(
         &mut self,
         now: Instant,
@@ -569,6 +576,12 @@ impl DataNeighbours {
             neighbour.aborted_sessions = neighbour.aborted_sessions.saturating_add(1);
         } else {
             neighbour.aborted_sessions = 0;
+        }
+
+        // The neighbour may never start a session or announce its root again. If this bot's clock
+        // is slow, its STATUS has an old as-of date, at which the two roots match.
+        if outcome != SyncOutcome::Converged {
+            neighbour.schedule_session(now, neighbour.backoff());
         }
     }
 }

@@ -343,6 +343,30 @@ fn bot_with_wrong_clock_does_not_report_synced() {
     }
 }
 
+/// A slow clock gives a STATUS an old as-of date, at which the roots match. The responder of a
+/// failed session then sees no reason for another one, so the initiator has to retry.
+#[test]
+fn bot_with_a_slow_clock_retries_a_session_that_did_not_converge() {
+    for is_aborted in [false, true] {
+        let mut sim = ReplicaSim::new(2, 1);
+        sim.net.set_clock_offset_ms(1, -8 * 3_600 * 1000);
+        if is_aborted {
+            sim.filter_sent(0, |message| {
+                !matches!(message, DataMessage::SyncResponse(_))
+            });
+        }
+        sim.put(0, "name", "text");
+        sim.link(0, 1);
+        sim.run_for(600 * SECOND);
+        assert_eq!(sim.replica(1).status().entries, 0);
+
+        sim.net.set_clock_offset_ms(1, 0);
+        sim.filter_sent(0, |_| true);
+        sim.run_until_synced(&sim.all_bots(), 900 * SECOND);
+        assert_eq!(sim.replica(1).status().entries, 1);
+    }
+}
+
 /// Sets the clocks of `bots` a day ahead while `write` runs, and then corrects them.
 fn with_fast_clocks(sim: &mut ReplicaSim, bots: &[usize], write: impl Fn(&mut ReplicaSim)) {
     for offset_ms in [24 * 3_600 * 1000, 0] {
