@@ -57,7 +57,9 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
     )?;
     output.note("It contains the bot's secret key. Keep it private, and on another computer.");
     // The only configuration file in a backup is `config.toml` in the data directory.
-    if let Some(explicit) = &config.explicit_file {
+    if let Some(explicit) = &config.explicit_file
+        && !config.is_default_file(explicit)
+    {
         output.warning(&format!("{} is not in the backup", explicit.display()));
     }
     Ok(())

@@ -329,6 +329,15 @@ impl Config {
         })
     }
 
+    /// Returns `true` if `path` leads to `config.toml` in the data directory, possibly through
+    /// symbolic links. Returns `false` if either file is missing.
+    pub(crate) fn is_default_file(&self, path: &Path) -> bool {
+        let Ok(default_file) = self.data_dir.join(FILE_NAME).canonicalize() else {
+            return false;
+        };
+        path.canonicalize().is_ok_and(|path| path == default_file)
+    }
+
     /// Writes the settings to the data directory, so that a later `run` needs no options. Does
     /// nothing if they are the defaults, or if the bot already has a configuration file.
     /// Returns `true` if it has written them.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -68,6 +68,25 @@ fn backup_warns_while_the_bot_is_paused() {
     assert!(warns("backup first.backup"));
     bot.run("resume");
     assert!(!warns("backup second.backup"));
+}
+
+#[test]
+fn backup_warns_only_of_a_configuration_file_that_it_lacks() {
+    let bot = TestBot::create("ann");
+    fs::copy(bot.path("bot/config.toml"), bot.path("config.toml")).unwrap();
+    symlink("bot", bot.path("link")).unwrap();
+    let warns = |config| {
+        let mut backup = bot.spawn(&format!("--config {config} backup bot.backup"));
+        assert_eq!(backup.wait(), Some(0), "{}", backup.stderr());
+        fs::remove_file(bot.path("bot.backup")).unwrap();
+        backup.stderr().contains("is not in the backup")
+    };
+    assert!(warns("config.toml"));
+    assert!(!warns("bot/config.toml"));
+    assert!(!warns("link/config.toml"));
+
+    fs::rename(bot.path("bot/config.toml"), bot.path("bot/other.toml")).unwrap();
+    assert!(warns("bot/other.toml"));
 }
 
 #[test]
