@@ -149,7 +149,10 @@ class Application(unittest.TestCase):
 
             signal.signal(signal.SIGTERM, lambda *_: sys.exit())
             print(bot.pid)
-            sys.stdin.read()
+            # If a signal arrives just before a blocking call, Python runs the handler only after
+            # that call has returned. One endless call could therefore miss the signal.
+            while True:
+                time.sleep(0.05)
         """)
         child = int(self.read(application))
         for number in (signal.SIGINT, signal.SIGHUP, signal.SIGTERM):
