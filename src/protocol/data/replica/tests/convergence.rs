@@ -367,6 +367,30 @@ fn bot_with_a_slow_clock_retries_a_session_that_did_not_converge() {
     }
 }
 
+/// The responder neither starts a session nor announces its root again, so only the initiator's
+/// retry can deliver the entry.
+#[test]
+fn initiator_retries_an_aborted_session() {
+    // A bot that is still catching up would try again for that reason alone.
+    let mut sim = ReplicaSim::new(2, 1);
+    sim.link(0, 1);
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+    sim.run_for(60 * SECOND);
+
+    // The pushed entry is lost. A minute later, the root announcement starts a session, whose
+    // response is lost too.
+    sim.filter_sent(0, |message| matches!(message, DataMessage::Status(_)));
+    sim.put(0, "name", "text");
+    sim.run_for(70 * SECOND);
+    sim.filter_sent(0, |message| matches!(message, DataMessage::SyncResponse(_)));
+
+    // The retry follows the response timeout of 30 s and the first backoff of 40 s.
+    sim.run_for(50 * SECOND);
+    assert_eq!(sim.replica(1).status().entries, 0);
+    sim.run_for(20 * SECOND);
+    assert_eq!(sim.replica(1).status().entries, 1);
+}
+
 /// Sets the clocks of `bots` a day ahead while `write` runs, and then corrects them.
 fn with_fast_clocks(sim: &mut ReplicaSim, bots: &[usize], write: impl Fn(&mut ReplicaSim)) {
     for offset_ms in [24 * 3_600 * 1000, 0] {
