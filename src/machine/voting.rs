@@ -194,6 +194,10 @@ impl Voting {
 
     /// Submits this bot's resignation as a voter, or its exit from the community.
     ///
+    /// The other voters may need this bot's vote until [`VotingEvent::SubmissionEnded`]. Keep it
+    /// running and linked until then, and open it again after a crash. Afterwards it can be dropped
+    /// at once. The same holds for a removal or demotion, until [`VotingEvent::MemberChanged`].
+    ///
     /// # Errors
     ///
     /// Returns [`UsageError::Refused`] if no voter would remain, or this bot has nothing to give

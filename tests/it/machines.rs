@@ -473,6 +473,58 @@ fn bot_learns_of_its_admission_and_its_removal_on_a_member_link() {
     assert!(!bob.may_share_with(&ann.id()));
 }
 
+/// Starts the founders 1 and 2, with a link.
+fn linked_voters() -> [Voting; 2] {
+    [(1, 2), (2, 1)].map(|(seed, peer)| {
+        let mut bot = voter(seed, Vec::new()).expect("there are no items");
+        assert_eq!(bot.handle(NOW, link_up(peer, LinkKind::Member)), Ok(()));
+        bot
+    })
+}
+
+/// Lets two linked bots take turns, 10 ms apart, until one has an action for which `is_last`
+/// returns `true`. That also gets the index of the bot. Returns `false` after ten seconds.
+fn exchange_until(
+    bots: &mut [Voting; 2],
+    mut is_last: impl FnMut(usize, &GossipAction<VotingEvent>) -> bool,
+) -> bool {
+    for (turn, local) in (0..1_000).zip([0, 1].into_iter().cycle()) {
+        let instant = T0 + Duration::from_millis(10 * turn);
+        let now = Now { instant, ..NOW };
+        assert_eq!(bots[local].handle(now, GossipInput::Timeout), Ok(()));
+
+        while let Output::Do(action) = bots[local].poll() {
+            if is_last(local, &action) {
+                return true;
+            }
+            let (receiver, input) = match action {
+                GossipAction::Send { message, .. } => {
+                    (1 - local, GossipInput::Message(LINK, message))
+                }
+                GossipAction::Persist { id, .. } => (local, GossipInput::Persisted(id)),
+                _ => continue,
+            };
+            assert_eq!(bots[receiver].handle(now, input), Ok(()));
+        }
+    }
+    false
+}
+
+#[test]
+fn host_can_drop_a_voter_as_soon_as_its_departure_has_ended() {
+    for departure in [Departure::Exit, Departure::Resign] {
+        for (leaver, other) in [(0, 1), (1, 0)] {
+            let mut bots = linked_voters();
+            let ended = GossipAction::Notify(VotingEvent::SubmissionEnded {
+                submission: bots[leaver].leave(NOW, departure).expect("a voter remains"),
+                result: Ok(()),
+            });
+            assert!(exchange_until(&mut bots, |_, action| *action == ended));
+            assert_eq!(bots[other].ledger().state().voters(), [bots[other].id()]);
+        }
+    }
+}
+
 #[test]
 fn link_of_a_silent_member_closes_after_its_removal() {
     let mut bot = with_sole_founder(1);

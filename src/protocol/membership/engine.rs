@@ -23,6 +23,7 @@ use super::events::{MembershipAction, MembershipEvent};
 use super::evidence::Evidence;
 use super::genesis::Genesis;
 use super::governance::{InvalidBlock, InvalidTransaction};
+use super::handover::Handover;
 use super::inventory::Inventory;
 use super::invitation::TokenHash;
 use super::ledger::Ledger;
@@ -123,6 +124,8 @@ pub(super) struct Engine {
     mempool: Mempool,
     pub(super) inventory: Inventory,
     pub(super) driver: Driver,
+    /// The next block, if it is decided and ends this bot's vote (M-28.4).
+    pub(super) handover: Option<Handover>,
     pub(super) observer: Observer,
     pub(super) submissions: Submissions,
     pub(super) invitations: Invitations,
@@ -150,6 +153,7 @@ impl Engine {
     fn with_ledger(key: LocalKey, ledger: Ledger, anchor: Checkpoint) -> Self {
         Self {
             driver: Driver::new(ledger.state(), &key.id),
+            handover: None,
             reachable: BTreeSet::from([key.id]),
             key,
             ledger,
@@ -385,6 +389,23 @@ impl Engine {
         Ok(())
     }
 
+    /// Commits the block that ends this bot's vote.
+    pub(super) fn complete_handover(&mut self, now: Now, out: &mut ActionQueue) {
+        if let Some(handover) = self.handover.take() {
+            self.commit(now, handover.committed, out);
+            self.prolong_startup(now.instant);
+        }
+    }
+
+    /// Applies a block that has been verified at the present tip.
+    fn commit(&mut self, now: Now, committed: CommittedBlock, out: &mut ActionQueue) {
+        let events = self
+            .ledger
+            .append_verified(committed)
+            .expect("the block has been verified");
+        self.on_committed(now, events, out);
+    }
+
     fn prolong_startup(&mut self, now: Instant) {
         if let Startup::Listening(until) = &mut self.startup {
             *until = now + STARTUP_DELAY;
@@ -459,6 +480,7 @@ impl Engine {
         self.writes
             .retain(|write| !matches!(write, PendingWrite::Signed(_)));
         self.driver = Driver::new(state, &self.key.id);
+        self.handover = None;
         if self.startup == Startup::Complete {
             self.driver
                 .enable_signing(now.instant, self.key.signer.clone());
@@ -857,12 +879,13 @@ impl Engine {
                 DriverOutput::Log { received, signed } => self.append_log(received, signed, out),
                 DriverOutput::Equivocation(evidence) => self.add_evidence(evidence, out),
                 DriverOutput::Commit(committed) => {
-                    let events = self
-                        .ledger
-                        .append_verified(committed)
-                        .expect("the driver stores only valid blocks");
-                    self.on_committed(now, events, out);
-                    return self.is_participant();
+                    let Some(handover) = Handover::of(self.state(), &committed, &self.key.id)
+                    else {
+                        self.commit(now, committed, out);
+                        return self.is_participant();
+                    };
+                    // Block sync may have supplied the same block already.
+                    self.handover.get_or_insert(handover);
                 }
             }
         }
@@ -929,6 +952,9 @@ impl Engine {
         [
             startup,
             self.driver.wake_at(),
+            self.handover
+                .as_ref()
+                .and_then(|handover| handover.deadline),
             self.observer.wake_at(self.state()),
         ]
         .into_iter()

@@ -194,6 +194,18 @@ impl Ledger {
         committed: CommittedBlock,
         crypto: &dyn CryptoProvider,
     ) -> Result<Vec<MembershipEvent>, InvalidBlock> {
+        let (state, events) = self.verify(&committed, crypto)?;
+        self.push(committed, state, &events);
+        Ok(events)
+    }
+
+    /// Verifies that `committed`, which may be a recovery block, can follow the tip. Returns the
+    /// state and the events that it produces.
+    pub(super) fn verify(
+        &self,
+        committed: &CommittedBlock,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<(MembershipState, Vec<MembershipEvent>), InvalidBlock> {
         if committed.block.parent != self.tip() {
             return Err(InvalidBlock::WrongParent);
         }
@@ -203,15 +215,13 @@ impl Ledger {
             committed.certificate.is_none()
         } else {
             let quorum = self.state.thresholds().quorum;
-            is_certified(&committed, self.state.voters(), quorum, crypto)
+            is_certified(committed, self.state.voters(), quorum, crypto)
         };
         if !is_authorised {
             return Err(InvalidBlock::InvalidCertificate);
         }
 
-        let (state, events) = governance::execute(&self.state, &committed.block, crypto)?;
-        self.push(committed, state, &events);
-        Ok(events)
+        governance::execute(&self.state, &committed.block, crypto)
     }
 
     /// Appends a block that this bot has verified before, without checking signatures again.

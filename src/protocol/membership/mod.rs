@@ -10,7 +10,7 @@
 //! | Consensus | `consensus/` | Tendermint for one height | what a block means |
 //! | Mempool | `mempool.rs`, `inventory.rs`, `gossip.rs` | uncommitted transactions | consensus |
 //! | Observer | `observer.rs` | when to attest that time has passed | how attestations take effect |
-//! | Block sync | `sync.rs`, `recovery.rs`, `branches.rs` | how to fetch and verify blocks | |
+//! | Block sync | `sync.rs`, `handover.rs`, `recovery.rs`, `branches.rs` | how to fetch and verify blocks | |
 //! | Joining | `invitation.rs`, `admission.rs`, `applicant.rs` | invitations | |
 //!
 //! `engine.rs` connects the layers on one bot. This file connects the engine to the links, and
@@ -71,6 +71,7 @@ mod evidence;
 mod genesis;
 mod gossip;
 pub(crate) mod governance;
+mod handover;
 mod health;
 mod inventory;
 mod invitation;
@@ -791,6 +792,14 @@ impl Membership {
         let reconciliation = self.reconciliation();
         if let Some(engine) = &mut self.engine {
             engine.run(now, reconciliation, &mut self.out);
+
+            if let Some(handover) = &mut engine.handover
+                && handover.update(now.instant, engine.ledger.state(), &self.peers)
+            {
+                engine.complete_handover(now, &mut self.out);
+                // Start over, because all of the above depends on the tip.
+                return self.run(now);
+            }
         }
         self.handle_new_tip();
 

@@ -20,6 +20,7 @@ use super::block::{Checkpoint, CommittedBlock};
 use super::events::MembershipEvent;
 use super::evidence::Evidence;
 use super::genesis::{self, Genesis, InvalidGenesis};
+use super::handover::Handover;
 use super::ledger::Ledger;
 use super::message::{MAX_PAYLOAD_LEN, MembershipMessage, MembershipViolation, payload_part};
 use super::peer::Peer;
@@ -249,6 +250,10 @@ impl Membership {
         if engine.is_outdated() {
             return None;
         }
+        // M-28.4: peers would only supply the block that is being held back again.
+        if engine.handover.as_ref().is_some_and(|it| it.is_supplied) {
+            return None;
+        }
         let ledger = &engine.ledger;
         let tip = ledger.tip();
 
@@ -448,6 +453,14 @@ impl Membership {
                     differs: parent.height,
                 };
                 self.is_reachable_stale = true;
+                break;
+            }
+
+            // M-28.4: other voters may still need this bot's messages. Any later blocks are
+            // requested again after the handover.
+            if let Some(handover) = Handover::of(engine.state(), &committed, &self.key.id) {
+                engine.ledger.verify(&committed, &*self.key.crypto)?;
+                engine.handover.get_or_insert(handover).is_supplied = true;
                 break;
             }
 

@@ -94,6 +94,14 @@ fn voter_that_has_left_supplies_the_block_of_its_departure() {
     community
         .call(0, |machine, now| machine.leave(now, departure))
         .expect("the request is valid");
+    // Bot 0 commits first only because its peer announces a later round (M-28.4).
+    community.run_for(10 * SECOND);
+    let status = MembershipMessage::Status {
+        tip: community.ledger(1).tip(),
+        round: 1,
+        resend: false,
+    };
+    community.send(1, 0, &status);
     community.run_until(MINUTE, |community| community.height(0) == 1);
     community.unlink(0, 1);
     community.run_for(SECOND / 2);

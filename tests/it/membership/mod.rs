@@ -4,6 +4,7 @@ mod attacks;
 mod backlog;
 mod bad_input;
 mod block_sync;
+mod departures;
 mod fixture;
 mod gossip;
 mod governance;

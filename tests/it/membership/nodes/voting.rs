@@ -279,6 +279,58 @@ fn leave_and_resign_need_no_votes() {
 }
 
 #[test]
+fn leaver_without_a_listener_can_crash_at_any_time() {
+    for leaver in 0..2 {
+        for delay in (1..25).map(|step| step * SECOND / 25) {
+            let mut community = Community::new(2);
+            community.net.set_latency(SECOND / 25);
+            community.net.stop(bot(leaver));
+            community.net.reconfigure(bot(leaver), |options| {
+                options.capabilities = interbot::link::Capabilities::CLIENT_ONLY;
+            });
+            community.restart(leaver);
+            community.run(MINUTE);
+
+            community.submit(leaver, api::Leave::new());
+            community.run(delay);
+            community.net.crash(bot(leaver));
+            community.run(MINUTE);
+            community.restart(leaver);
+            community.run(2 * MINUTE);
+
+            let statuses = [0, 1].map(|observer| community.status(observer, leaver));
+            assert_eq!(statuses, [None, None], "bot {leaver} after {delay:?}");
+        }
+    }
+}
+
+#[test]
+fn removed_voter_that_goes_on_writing_changes_nothing_and_learns_of_its_removal() {
+    let mut community = Community::new(4);
+    community.net.set_latency(SECOND / 25);
+    let proposal = community.propose(0, community.removal(3));
+    community.vote(&[1, 2], proposal, Choice::Yes);
+
+    let deadline = community.net.now() + 5 * SECOND;
+    let error = loop {
+        community.run(SECOND / 50);
+        match community.call(3, put_request("tea", "1")) {
+            Ok(()) => assert!(community.net.now() < deadline),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.kind, ErrorKind::NotAMember);
+
+    community.run(MINUTE);
+    for index in 0..3 {
+        assert_eq!(
+            community.call(index, api::Get::new("facts", "tea")),
+            Ok(None)
+        );
+    }
+}
+
+#[test]
 fn health_follows_loss_and_return_of_quorum() {
     let mut community = Community::new(4);
     assert_eq!(
