@@ -113,6 +113,8 @@ enum PendingWrite {
     Signed(Box<ConsensusMessage>),
     /// The local state, with all submissions up to this id.
     Local(SubmissionId),
+    /// A committed block.
+    Block,
 }
 
 /// The ledger together with the mempool, consensus, observer and this bot's own submissions.
@@ -305,6 +307,12 @@ impl Engine {
         self.is_member() && !self.is_outdated()
     }
 
+    /// Returns `true` if a crash could still lose a committed block.
+    pub(super) fn is_writing_block(&self) -> bool {
+        let mut writes = self.writes.iter();
+        writes.any(|write| matches!(write, PendingWrite::Block))
+    }
+
     /// Returns `true` until the check after a start is complete and this bot may sign (M-33).
     pub(super) fn is_starting(&self) -> bool {
         self.startup != Startup::Complete
@@ -417,7 +425,8 @@ impl Engine {
         let tip = self.ledger.tip();
         debug!(height = tip.height, id = ?tip.id, "committed block");
         if let Some(entry) = self.ledger.entry(tip.height) {
-            out.persist(&store::block_key(tip.id), &entry.committed);
+            let write = out.persist(&store::block_key(tip.id), &entry.committed);
+            self.writes.push(write, PendingWrite::Block);
         }
         self.observe_block(events, out);
         self.begin_height(now, out);
@@ -627,6 +636,7 @@ impl Engine {
             match write {
                 PendingWrite::Signed(message) => self.driver.insert(now, *message),
                 PendingWrite::Local(id) => self.durable_submission = id,
+                PendingWrite::Block => {}
             }
         }
     }

@@ -946,6 +946,10 @@ impl Membership {
                     peer.join_status = join_status.map(|status| (status, is_unsent));
                 }
                 peer.visible_status = visible_status(engine, peer);
+
+                // M-44.5: a departing voter takes a block as the proof that it is no longer needed.
+                peer.sync.awaits_write =
+                    engine.is_writing_block() && !engine.state().is_voter(&peer.id);
             }
 
             // The caller is not told again until it has fetched all messages. The link with the
@@ -1201,7 +1205,9 @@ fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<Membersh
     }
 
     // M-44.1: every block request gets a response. It is empty if the peer may not read the ledger.
-    if let Some((from, anchor)) = peer.sync.requested.take() {
+    if !peer.sync.awaits_write
+        && let Some((from, anchor)) = peer.sync.requested.take()
+    {
         let blocks = match (engine, peer.visible_status) {
             (Some(engine), Some(visible)) => {
                 sync::respond(&engine.ledger, from, anchor, visible.tip.height)

@@ -97,7 +97,7 @@ impl Peer {
         self.is_status_due()
             || self.join_status.is_some_and(|(_, is_unsent)| is_unsent)
             || !self.requests.is_empty()
-            || self.sync.requested.is_some()
+            || (self.sync.requested.is_some() && !self.sync.awaits_write)
             || self.gossip.as_ref().is_some_and(GossipLink::has_message)
     }
 }

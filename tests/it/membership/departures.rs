@@ -219,3 +219,13 @@ fn conflicting_precommits_do_not_stall_a_departure() {
         assert_eq!([community.height(LEAVER), community.height(ann)], [1, 1]);
     }
 }
+
+#[test]
+fn confirmed_departure_survives_a_crash_of_both_voters() {
+    let mut community = with_decided_departure(2);
+    community.net.disk_latency = Some(SECOND);
+    relink(&mut community, 1);
+    switch_off_when_gone(&mut community, &[LEAVER]);
+    community.restart(1);
+    assert_eq!(community.state(1).voters(), [community.id(1)]);
+}
