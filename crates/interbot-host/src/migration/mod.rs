@@ -166,6 +166,8 @@ impl Migration {
     /// Waits until the bot is [admitted](Self::admitted), stops it, and switches the data directory
     /// to the new community. Afterwards, start the bot again, also after an error.
     ///
+    /// The bot must still be running, or it cannot leave its old community.
+    ///
     /// The old state is kept in the data directory. If the old community has other members, the bot
     /// leaves it. A sole member copies the data, all of which counts against its quota:
     ///
@@ -182,10 +184,17 @@ impl Migration {
     /// The other community still lists the bot, which tries to give up any vote there.
     ///
     /// The move is atomic. After an error or a crash it is either complete, or nothing has been
-    /// copied, and it can be repeated with the same invitation.
+    /// copied, and it can be repeated with the same invitation. A bot with fellow members may have
+    /// left them by then.
     pub async fn finish(self) -> Result<MigrationReport, Error> {
         // A caller that wants reports of delays has called `admitted` itself.
         self.admitted(|_| {}).await?;
+
+        // Only the program's bot can leave, because the other members may depend on its listener.
+        // It has no data to copy, so only a crash or a disk error can still prevent the move.
+        if self.applicant.is_some() && !self.was_sole_member {
+            leave(&self.current).await;
+        }
 
         // Stop the program's bot, and reopen its state in a node that only this function can reach.
         // Otherwise the program could write values after they have been copied. An error in
@@ -207,9 +216,7 @@ impl Migration {
         // Only a running node can report its role in the new community, so that is read first.
         let role = applicant.status().await?.status;
         applicant.stop().await?;
-        // This node gets the program's transports, because it must reach the old community to leave
-        // it.
-        let old = (self.configure)(old).start().await?;
+        let old = offline(old).start().await?;
         let result = self.switch(&old, role).await;
         let _ = old.stop().await;
 
@@ -234,7 +241,7 @@ impl Migration {
     }
 
     /// Prepares the state in the new community, where the bot has `role`. Then commits the move by
-    /// renaming that state, and leaves the old community.
+    /// renaming that state.
     async fn switch(
         &self,
         old: &Bot,
@@ -268,10 +275,7 @@ impl Migration {
         unblock(move || files::rename(&state, &next).map_err(|error| files::error(&state, &error)))
             .await?;
 
-        // Leaving cannot be undone, so it comes after the commit.
-        // A sole member, or a bot that is no longer a member, has nobody to tell.
-        let has_fellow_members = status.is_member && status.members > 1;
-        report.is_still_member = has_fellow_members && !leave(old).await;
+        report.is_still_member = status.is_member && status.members > 1;
         Ok(report)
     }
 
@@ -455,8 +459,8 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
     })
 }
 
-/// Leaves the community of `bot`, and returns `true` if its members have confirmed that in time.
-async fn leave(bot: &Bot) -> bool {
+/// Leaves the community of `bot`, and waits a while for its members to confirm that.
+async fn leave(bot: &Bot) {
     // Subscribe before the request, so that the removal cannot be missed.
     let mut events = bot.events();
     let left = async {
@@ -471,5 +475,5 @@ async fn leave(bot: &Bot) -> bool {
             }
         }
     };
-    matches!(bot.timeout(LEAVE_TIMEOUT, left).await, Ok(Some(())))
+    let _ = bot.timeout(LEAVE_TIMEOUT, left).await;
 }

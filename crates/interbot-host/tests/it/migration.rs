@@ -207,6 +207,18 @@ async fn bot_with_a_fellow_member_and_a_reader_move_without_data() {
 }
 
 #[tokio::test]
+async fn only_listener_leaves_when_it_moves() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    let bob = join(dirs.client("bob"), &ann).await;
+    let friend = dirs.create("friend").await;
+
+    let report = migrate(&dirs, "ann", &ann, &invite(&friend).await).await;
+    assert!(!report.is_still_member);
+    assert_eq!(bob.status().await.unwrap().members, 1);
+}
+
+#[tokio::test]
 async fn bot_that_gains_a_fellow_member_while_it_applies_stays() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
