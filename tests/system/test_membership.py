@@ -325,3 +325,18 @@ def test_vote_applies_to_the_proposal_shown(testbed):
     confirmation = ann.run(f"vote {switch} no")
     assert "remove" in confirmation and dan.id[:20] in confirmation, confirmation
     assert dan.id in ann.members()
+
+
+def test_last_listener_is_warned_before_it_leaves(testbed):
+    (ann,) = community(testbed, 1)
+    invitation = ann.json("invite --role voter")["invitation"]
+    bob = Bot(testbed, "bob", "join", invitation, "--no-listen", address=None)
+    ann.expect_status(bob, "voter")
+
+    # Without a terminal, the command fails where it would ask for confirmation.
+    warning = "No other member is known to listen"
+    assert warning in execute(ann.name, "leave", 2).stderr
+    assert warning not in execute(bob.name, "leave", 2).stderr
+
+    elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]
+    assert warning in execute(ann.name, f"migrate {elsewhere}").stderr

@@ -39,7 +39,7 @@ pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
 pub use karma::Karma;
 pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role, Sender};
-pub use migration::{migration_failure, migration_notice};
+pub use migration::{last_listener_warning, migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};
 pub use text::MAX_LINE_LEN;
 

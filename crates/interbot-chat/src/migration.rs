@@ -1,7 +1,7 @@
-//! What the owner is told about a move to another community.
+//! What the owner is told about leaving a community, or moving to another.
 
-use interbot::Invitation;
-use interbot::api::{Error, Status};
+use interbot::api::{Error, Member, Status};
+use interbot::{BotId, Invitation};
 
 use crate::commands::describe;
 
@@ -29,4 +29,16 @@ pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static st
 pub fn migration_failure(error: &Error) -> String {
     let cause = describe::error(error);
     format!("{cause} This bot stays where it was, with all its data.")
+}
+
+/// Returns a warning if `leaver` is the only one of `members` that is known to have an address.
+/// Show it when that bot leaves or moves. The commands `leave` and `join` do that themselves.
+#[must_use]
+pub fn last_listener_warning(members: &[Member], leaver: BotId) -> Option<&'static str> {
+    let listeners = members.iter().filter(|member| !member.addresses.is_empty());
+    let is_last = members.len() > 1 && listeners.map(|member| member.id).eq([leaver]);
+    is_last.then_some(
+        "No other member is known to listen. Without this bot they cannot link or invite, until \
+         one of their owners sets `listen` and the others `connect` to that bot.",
+    )
 }

@@ -13,7 +13,7 @@ use super::parse::parse_duration;
 use super::{Reply, ReplyStyle, describe};
 use crate::message::Event;
 use crate::session::Chat;
-use crate::{invalid, migration_notice, text};
+use crate::{invalid, last_listener_warning, migration_notice, text};
 
 const MAX_LISTED_MEMBERS: usize = 20;
 /// The length at which the parts of an invitation are discarded. No valid one is as long.
@@ -74,9 +74,21 @@ impl CommunityCommand {
             }
             Self::Join(invitation) => return join(chat, &invitation, nick).await,
             Self::Resign => bot.resign().await?.message,
-            Self::Leave => bot.leave().await?.message,
+            Self::Leave => leave(bot).await?,
         };
         Ok(text.into())
+    }
+}
+
+async fn leave(bot: &Bot) -> Result<String, Error> {
+    let warning = last_listener_warning(&bot.members().await?, bot.id());
+    Ok(with_warning(&bot.leave().await?.message, warning))
+}
+
+fn with_warning(text: &str, warning: Option<&str>) -> String {
+    match warning {
+        Some(warning) => format!("{text} {warning}"),
+        None => text.into(),
     }
 }
 
@@ -307,11 +319,12 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
 
     // The integration moves the bot to the invitation's community when it gets the event.
     let notice = migration_notice(&chat.bot().status().await?, &invitation);
+    let warning = last_listener_warning(&chat.bot().members().await?, chat.bot().id());
     Ok(Reply {
         event: Some(Event::Migrate {
             invitation: invitation.to_string(),
             nick: nick.into(),
         }),
-        ..Reply::from(notice.to_owned())
+        ..Reply::from(with_warning(notice, warning))
     })
 }

@@ -108,6 +108,42 @@ fn owner_commands_are_refused_to_others_and_answered_only_by_the_owners_bot() {
 }
 
 #[test]
+fn only_the_last_listener_is_warned_when_it_leaves() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot, _potbot] = community(&sim, ["teabot", "mugbot", "potbot"]).await;
+        let unlisted = api::SetAddresses::new(Vec::new());
+        sim.bot("potbot").request(unlisted).await.unwrap();
+
+        for (bot, is_last) in [(teabot, false), (mugbot, true)] {
+            sim.sleep(seconds(30)).await;
+            let reply = bot.command("leave").await;
+            assert_contains(&reply, "This bot leaves the community.");
+            assert_eq!(
+                reply.contains("No other member is known to listen"),
+                is_last
+            );
+        }
+    });
+}
+
+#[test]
+fn last_listener_is_warned_when_it_moves_unless_it_is_alone() {
+    Sim::run(1, async |sim| {
+        let [teabot, _mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        let [potbot] = community(&sim, ["potbot"]).await;
+        let unlisted = api::SetAddresses::new(Vec::new());
+        sim.bot("mugbot").request(unlisted).await.unwrap();
+        sim.sleep(seconds(30)).await;
+
+        for (bot, inviter, is_warned) in [(teabot, "potbot", true), (potbot, "teabot", false)] {
+            let invitation = sim.bot(inviter).invite().await.unwrap();
+            let reply = bot.command(&format!("join {invitation}")).await;
+            assert_eq!(reply.contains("`listen`"), is_warned, "{reply}");
+        }
+    });
+}
+
+#[test]
 fn mistakes_are_answered_with_the_next_step() {
     Sim::run(1, async |sim| {
         let [bot] = community(&sim, ["teabot"]).await;

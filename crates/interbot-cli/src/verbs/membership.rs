@@ -340,6 +340,7 @@ impl MembershipVerb {
             // Leaving also gives up the vote, so the community runs the same risk.
             Self::Leave(Confirmation { yes }) => {
                 warn_of_resignation(session).await?;
+                warn_if_last_listener(session).await?;
                 if !yes {
                     session
                         .output
@@ -445,6 +446,15 @@ async fn warn_of_resignation(session: &Session) -> Result<()> {
     Ok(())
 }
 
+async fn warn_if_last_listener(session: &Session) -> Result<()> {
+    let status = session.request(api::GetStatus::new()).await?;
+    let members = session.request(api::ListMembers::new()).await?;
+    if let Some(warning) = interbot_chat::last_listener_warning(&members, status.bot.id) {
+        session.output.warning(warning);
+    }
+    Ok(())
+}
+
 /// Sends a request to the ledger, and prints the receipt, which repeats its subject (M-50).
 async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Result<()> {
     session
@@ -526,6 +536,7 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     let parsed = interbot_host::parse_invitation(&invitation)?;
     let status = session.request(api::GetStatus::new()).await?;
     output.note(interbot_chat::migration_notice(&status, &parsed));
+    warn_if_last_listener(session).await?;
 
     let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))
