@@ -6,6 +6,7 @@ mod clocks;
 mod model;
 mod posts;
 mod readiness;
+mod responses;
 mod restores;
 
 use std::time::Duration;
