@@ -22,6 +22,8 @@ SUBNET = ipaddress.IPv4Network("10.77.0.0/16")
 DEVICE = b"tun0"
 # Limits the time for which one busy host occupies the event loop.
 MAX_PACKETS_PER_WAKEUP = 128
+# In seconds, each way. Without a delay, a peer has reacted before a bot can stop.
+DEFAULT_LATENCY = 0.02
 PLAINTEXT = PADDING.encode() * 32
 
 # From <linux/if_tun.h>, <linux/sockios.h> and <net/if.h>.
@@ -60,7 +62,7 @@ class Switch:
 
     def __init__(self, seed: int) -> None:
         self.loss = 0.0  # The probability that a packet is dropped.
-        self.latency = 0.0  # In seconds, each way.
+        self.latency = DEFAULT_LATENCY
         self.plaintext_packets = 0  # The number of packets with a part of a value.
         self.unplugged: set[Host] = set()  # The hosts that neither send nor receive.
         self._blocked: set[tuple[Host, Host]] = set()
@@ -91,7 +93,8 @@ class Switch:
 
     def heal(self) -> None:
         self._blocked.clear()
-        self.loss = self.latency = 0.0
+        self.loss = 0.0
+        self.latency = DEFAULT_LATENCY
 
     def _forward(self, sender: Host) -> None:
         for _ in range(MAX_PACKETS_PER_WAKEUP):
@@ -108,7 +111,4 @@ class Switch:
                 continue
             if self._rng.random() < self.loss:
                 continue
-            if self.latency:
-                self._loop.call_later(self.latency, receiver.deliver, packet)
-            else:
-                receiver.deliver(packet)
+            self._loop.call_later(self.latency, receiver.deliver, packet)
