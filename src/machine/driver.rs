@@ -192,6 +192,14 @@ impl<M: Standalone> Driver<M> {
         self.actions.push_back(GossipAction::Notify(event));
     }
 
+    /// Iterates over the events that the host has yet to poll.
+    pub(super) fn unpolled_events(&self) -> impl Iterator<Item = &M::Event> {
+        self.actions.iter().filter_map(|action| match action {
+            GossipAction::Notify(event) => Some(event),
+            _ => None,
+        })
+    }
+
     /// Stops using `link` and asks the host to close it, unless it is already gone.
     pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
         if self.links.remove(&link).is_some() {

@@ -80,7 +80,8 @@
 //!     others without closing the link, on which one of the two may still be catching up.
 //! 12. The two state machines use different storage keys, so they can share one store and be
 //!     opened with all its items. Each numbers its own writes: confirm a write only to the one that
-//!     has requested it.
+//!     has requested it. After a restart, `Voting` repeats the proposals that await this bot's vote,
+//!     and `HeadGossip` reports each member's presence and state anew.
 //!
 //! **Syncing**
 //!

@@ -33,12 +33,18 @@ const REVOKED_LINK_LIFETIME: Duration = Duration::from_secs(5);
 const CATCH_UP_LINK_LIFETIME: Duration = Duration::from_secs(30);
 
 /// An event of [`Voting`]. A bot that catches up emits those of the missed blocks, in order.
+///
+/// Each event precedes the write which records that it was reported. If the host executes the
+/// actions in order, a crash can therefore repeat an event, but not lose it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum VotingEvent {
-    /// A proposal was opened. A voter answers it with [`Voting::vote`], unless it is the author,
-    /// which votes by itself. A bot that catches up also gets proposals that have been closed since.
+    /// A proposal was opened. A voter answers it with [`Voting::vote`], unless it has called
+    /// [`Voting::propose`] for it. A bot that catches up also gets proposals that have been closed
+    /// since.
+    ///
+    /// [`Voting::open`] repeats this for each open proposal on which this voter has yet to vote.
     Proposed(Box<ProposalRecord>),
     /// A vote was committed.
     Voted {
@@ -143,6 +149,7 @@ impl Voting {
         if !corrupted.is_empty() {
             driver.notify(VotingEvent::StorageCorrupted(corrupted));
         }
+        repeat_unanswered_proposals(&mut driver);
         Ok(Self(driver))
     }
 
@@ -235,8 +242,8 @@ impl Voting {
 
     /// Returns `true` if the community has voted for a protocol version above
     /// [`PROTOCOL_VERSION`](crate::membership::PROTOCOL_VERSION). The bot then only passes its blocks
-    /// on, and its commands fail. Check this after [`VotingEvent::Committed`], and tell the owner to
-    /// upgrade.
+    /// on, and its commands fail. Check this at the start and after [`VotingEvent::Committed`], and
+    /// tell the owner to upgrade.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.0.machine.is_outdated()
@@ -262,6 +269,23 @@ impl Voting {
         self.0
             .run(now, |driver| call(&mut driver.machine, driver.now))
             .map_err(command_error)
+    }
+}
+
+/// Reports the proposals that await this bot's vote, because an earlier run may have ended between
+/// the event and the write of the vote.
+fn repeat_unanswered_proposals(driver: &mut Driver<Membership>) {
+    let mut unanswered = Vec::from_iter(driver.machine.unanswered_proposals().cloned());
+
+    // If that run ended just after writing a block, all events of the block are repeated anyway.
+    for event in driver.unpolled_events() {
+        if let VotingEvent::Proposed(repeated) = event {
+            unanswered.retain(|proposal| proposal.id != repeated.id);
+        }
+    }
+
+    for proposal in unanswered {
+        driver.notify(VotingEvent::Proposed(Box::new(proposal)));
     }
 }
 

@@ -11,7 +11,9 @@ use interbot::crypto::RustCrypto;
 use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
 use interbot::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use interbot::machine::{GossipAction, GossipInput};
-use interbot::membership::{Change, Departure, Genesis, MemberRole, Rules, Voting, VotingEvent};
+use interbot::membership::{
+    Change, Choice, Departure, Genesis, MemberRole, Rules, Voting, VotingEvent,
+};
 use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UnixMillis, UsageError};
 
 use crate::host::{T0, WALL_T0, id, identity};
@@ -482,14 +484,15 @@ fn linked_voters() -> [Voting; 2] {
     })
 }
 
-/// Lets two linked bots take turns, 10 ms apart, until one has an action for which `is_last`
-/// returns `true`. That also gets the index of the bot. Returns `false` after ten seconds.
+/// Lets two linked bots take turns, 10 ms apart, from the second `start` until `is_last` returns
+/// `true` for the index of a bot and its action. Returns `false` after ten seconds.
 fn exchange_until(
     bots: &mut [Voting; 2],
+    start: u64,
     mut is_last: impl FnMut(usize, &GossipAction<VotingEvent>) -> bool,
 ) -> bool {
     for (turn, local) in (0..1_000).zip([0, 1].into_iter().cycle()) {
-        let instant = T0 + Duration::from_millis(10 * turn);
+        let instant = at(start).instant + Duration::from_millis(10 * turn);
         let now = Now { instant, ..NOW };
         assert_eq!(bots[local].handle(now, GossipInput::Timeout), Ok(()));
 
@@ -519,9 +522,101 @@ fn host_can_drop_a_voter_as_soon_as_its_departure_has_ended() {
                 submission: bots[leaver].leave(NOW, departure).expect("a voter remains"),
                 result: Ok(()),
             });
-            assert!(exchange_until(&mut bots, |_, action| *action == ended));
+            assert!(exchange_until(&mut bots, 0, |_, action| *action == ended));
             assert_eq!(bots[other].ledger().state().voters(), [bots[other].id()]);
         }
+    }
+}
+
+fn events<E>(actions: Vec<GossipAction<E>>) -> Vec<E> {
+    let events = actions.into_iter().filter_map(|action| match action {
+        GossipAction::Notify(event) => Some(event),
+        _ => None,
+    });
+    events.collect()
+}
+
+fn writes<E>(actions: &[GossipAction<E>]) -> Vec<StorageItem> {
+    let items = actions.iter().filter_map(|action| match action {
+        GossipAction::Persist { item, .. } => Some(item.clone()),
+        _ => None,
+    });
+    items.collect()
+}
+
+#[test]
+fn crash_after_any_action_loses_no_event_and_no_open_proposal() {
+    // Ann proposes Bob's removal, and he resigns instead of voting.
+    let mut bots = linked_voters();
+    let mut logs = [Vec::new(), Vec::new()];
+    let mut record = |bot: usize, action: &GossipAction<VotingEvent>| {
+        logs[bot].push(action.clone());
+        false
+    };
+    bots[0]
+        .propose(NOW, removal_of_bob(), "")
+        .expect("it is valid");
+    exchange_until(&mut bots, 0, &mut record);
+    bots[1].leave(NOW, Departure::Resign).expect("Ann remains");
+    exchange_until(&mut bots, 10, &mut record);
+    assert_eq!(bots[1].ledger().state().voters(), [id(1)]);
+
+    for (seed, log) in (1..).zip(logs) {
+        for executed in (0..=log.len()).map(|count| &log[..count]) {
+            let mut bot = voter(seed, writes(executed)).expect("the items are intact");
+            let repeated = events(drain(|| bot.poll()));
+
+            // The events of every stored block are reported in one of the two runs.
+            let reported = [events(executed.to_vec()), repeated.clone()].concat();
+            let all = events(log.clone());
+            let tip = VotingEvent::Committed(bot.ledger().tip());
+            if let Some(end) = all.iter().position(|event| *event == tip) {
+                let is_result = |event: &&_| matches!(event, VotingEvent::SubmissionEnded { .. });
+                let results = all[end + 1..].iter().take_while(is_result);
+                for event in all[..=end].iter().chain(results) {
+                    assert!(reported.contains(event), "{event:?} is lost");
+                }
+            }
+
+            // A proposal is reported once if it awaits the bot's vote, and otherwise only along with
+            // its block.
+            for open in Vec::from_iter(bot.ledger().state().proposals().map(|it| it.id)) {
+                let is_open =
+                    |event: &&_| matches!(event, VotingEvent::Proposed(it) if it.id == open);
+                let count = repeated.iter().filter(is_open).count();
+                if bot.vote(NOW, open, Choice::Yes).is_ok() {
+                    assert_eq!(count, 1);
+                } else if !repeated.contains(&tip) {
+                    assert_eq!(count, 0);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn rollback_is_reported_before_the_write_that_ends_its_detection() {
+    // The new incarnation is above or below that of the forgotten HEAD.
+    for wall in [at(60).wall, UnixMillis(0)] {
+        let now = Now { wall, ..NOW };
+        let community = CommunityId::from_name("test");
+        let mut bot = HeadGossip::open(
+            Arc::new(RustCrypto),
+            &identity(1),
+            community,
+            [9; 32],
+            now,
+            [],
+        );
+        assert_eq!(bot.set_members(now, [id(2)]), Ok(()));
+        input(&mut bot, GossipInput::Persisted(PersistId(1)));
+        input(&mut bot, link_up(2, LinkKind::Member));
+
+        let actions = input(&mut bot, GossipInput::Message(LINK, first_head()));
+        let is_report =
+            |it: &_| matches!(it, GossipAction::Notify(HeadEvent::RollbackDetected { .. }));
+        let report = actions.iter().position(is_report).expect("it is reported");
+        assert_eq!(writes(&actions[..report]), []);
     }
 }
 
@@ -571,13 +666,7 @@ fn commands_fail_after_a_shutdown() {
 fn voting_reports_foreign_and_damaged_items() {
     let mut bot = voter(1, Vec::new()).expect("there are no items");
     assert_eq!(bot.handle(NOW, GossipInput::ShutDown), Ok(()));
-    let writes = drain(|| bot.poll()).into_iter();
-    let items: Vec<StorageItem> = writes
-        .filter_map(|action| match action {
-            GossipAction::Persist { item, .. } => Some(item),
-            _ => None,
-        })
-        .collect();
+    let items = writes(&drain(|| bot.poll()));
     let damaged = |key: &'static str| {
         let (key, value) = (key.into(), "damaged".into());
         [&items[..], &[StorageItem { key, value }]].concat()

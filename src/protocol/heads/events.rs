@@ -75,7 +75,8 @@ pub enum HeadEvent {
     /// This bot's stored state was restored from an older copy or was lost (H-8, H-13).
     ///
     /// A neighbour holds a HEAD that this bot signed but that its stored state does not account
-    /// for. Writes that no other member had received are lost.
+    /// for. Writes that no other member had received are lost. A crash that loses the writes of two
+    /// consecutive HEADs looks the same.
     RollbackDetected {
         /// The HEAD from an earlier run of this bot that revealed the rollback of its stored state.
         head: Box<Head>,

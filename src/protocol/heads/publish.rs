@@ -305,10 +305,12 @@ impl Heads {
         }
 
         warn!(?head, "stored state was rolled back or lost");
-        // One report covers all that the bot has forgotten so far.
+        self.notify(HeadEvent::RollbackDetected { head: head.into() });
+
+        // One report covers all that the bot has forgotten so far. The write comes second, so that
+        // a crash cannot lose the report.
         self.local.unknown_ranges.clear();
         self.persist_version();
-        self.notify(HeadEvent::RollbackDetected { head: head.into() });
         Ok(())
     }
 
@@ -334,8 +336,8 @@ impl Heads {
             // H-8.1: an earlier run had a greater incarnation, so the stored state was lost and the
             // clock went back. The members ignore this run's HEADs until it supersedes that one.
             warn!(?head, "stored state was rolled back or lost");
-            self.start_incarnation_after(incarnation);
             self.notify(HeadEvent::RollbackDetected { head: head.into() });
+            self.start_incarnation_after(incarnation);
         } else if head.state().is_stopped {
             // H-8.3: another process has used the key during this run, but it has stopped, so there
             // is no reason to wait.

@@ -21,7 +21,7 @@ use super::invitation::{Invitation, InvitationOptions, InviteError, Token, Token
 use super::ledger::Ledger;
 use super::recovery::{self, CheckpointPreview, StagedLedger};
 use super::rules::{MAX_MEMBERS, MAX_VOTERS};
-use super::state::MembershipState;
+use super::state::{MembershipState, ProposalRecord};
 use super::submissions::{Consent, SubmissionId, Submissions};
 use super::sync::{FETCH_TIMEOUT, Fetch};
 use super::transaction::{Change, Choice, Departure, MemberRole, Operation, ProposalId};
@@ -457,6 +457,14 @@ impl Membership {
             .submissions
             .latest_vote(engine.state(), &self.key.id, proposal)?;
         Some(choice)
+    }
+
+    /// Returns the open proposals on which this bot may vote, and has not.
+    pub(crate) fn unanswered_proposals(&self) -> impl Iterator<Item = &ProposalRecord> {
+        let state = self.ledger().map(Ledger::state);
+        let as_voter = state.filter(|state| state.is_voter(&self.key.id));
+        let open = as_voter.into_iter().flat_map(MembershipState::proposals);
+        open.filter(|proposal| self.own_vote(proposal.id).is_none())
     }
 
     /// Returns the join requests that learners have forwarded and no voter has proposed yet.
