@@ -71,6 +71,14 @@ impl fmt::Debug for Instant {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct UnixMillis(pub u64);
 
+impl UnixMillis {
+    /// The latest time that may enter a stored number which never decreases (H-2.1, K-3.3).
+    ///
+    /// It lies in March 2109, and leaves room for 2³² further starts in the 42 bits of an
+    /// incarnation. A later one comes from a wrong clock, or from a host that passes microseconds.
+    pub(crate) const LATEST_PLAUSIBLE: Self = Self((1 << 42) - (1 << 32));
+}
+
 #[cfg(feature = "std")]
 impl From<std::time::SystemTime> for UnixMillis {
     /// Converts a system time. Times before 1970 become 0.

@@ -11,7 +11,7 @@ use super::{CommandLimits, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::macros::debug;
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::TokenBucket;
 
 /// How far ahead of our clock a call may be dated, in milliseconds, and still run without a cookie
@@ -89,7 +89,9 @@ impl Commands {
         }
 
         // K-3: a call from far in the future would raise the caller's horizon, and lock it out.
-        if call.created_at.0 > self.now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS) {
+        // Two bots that run the same program can share an absurd clock.
+        let wall = self.now.wall.min(UnixMillis::LATEST_PLAUSIBLE);
+        if call.created_at.0 > wall.0 + MAX_CLOCK_SKEW_MS {
             return Some(CallStatus::ClockSkew);
         }
 

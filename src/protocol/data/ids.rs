@@ -36,10 +36,10 @@ struct_codec!(ValueHash { 0 });
 
 impl EntryVersion {
     /// Returns the smallest hybrid logical clock timestamp in the millisecond `time`, with counter
-    /// 0.
+    /// 0. A time beyond 48 bits counts as the greatest that fits.
     #[must_use]
     pub const fn at(time: UnixMillis) -> Self {
-        Self(time.0 << 16)
+        Self(time.0.saturating_mul(1 << 16) & !0xffff)
     }
 
     /// Returns the wall-clock component of this hybrid logical clock timestamp.

@@ -48,6 +48,8 @@ const RANDOM_BITS: u32 = 22;
 ///
 /// The random bits keep two starts from the same stored state and clock reading apart.
 fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64 {
+    // An absurd date would saturate the number, and no later start could exceed it.
+    let wall = wall.min(UnixMillis::LATEST_PLAUSIBLE);
     let millis = wall.0.max((previous >> RANDOM_BITS) + 1);
     millis.saturating_mul(1 << RANDOM_BITS) | random.below(1 << RANDOM_BITS)
 }

@@ -1,6 +1,8 @@
 //! A bot redates its entries only if somebody confirms its clock (E-7.1).
 
 use interbot::api::{self, ErrorKind};
+use interbot::client::Command;
+use interbot::sim::Network;
 
 use super::*;
 
@@ -290,5 +292,65 @@ fn history_expires_only_by_a_clock_that_is_confirmed() {
             sim.sleep(10 * MINUTE).await;
             assert_eq!(versions().await, 1);
         });
+    }
+}
+
+/// Lets `bot` offer a new command and `peer` call it, and uses everything else that stores a date.
+async fn use_all_features(sim: &Sim, bot: &Bot, peer: &Bot, run: u8) {
+    let echo = Command::<u8, u8>::named(format!("echo{run}"));
+    bot.register(echo.clone(), async |_, number| Ok(number))
+        .await
+        .unwrap();
+    sim.sleep(MINUTE).await;
+    assert_eq!(peer.call(echo, run).await, Ok(run));
+
+    let mut posts = peer.topic::<u8>("news").subscribe();
+    bot.topic("news").publish(&run).await.unwrap();
+    assert_eq!(posts.next().await.unwrap().unwrap().body, run);
+
+    bot.send(peer.id(), &run).await.unwrap();
+    let message = peer.inbox::<u8>().next().await.unwrap().unwrap();
+    assert_eq!(message.body, run);
+    peer.acknowledge(&message).await.unwrap();
+
+    put(bot, "tea", &run.to_string()).await;
+    sim.settle().await;
+    assert_eq!(get(peer, "tea").await, Some(run.to_string()));
+}
+
+#[test]
+fn one_run_with_an_absurd_date_spoils_nothing_for_good() {
+    const ECHO: Command<u8, u8> = Command::new("echo");
+    let century = ahead(36_500 * DAY);
+    let [micros, nanos] = [999, 999_999].map(|factor| factor * Network::START_TIME.0 as i64);
+
+    for offset_ms in [century, 40 * century, micros, nanos] {
+        for bobs_offset_ms in [0, offset_ms] {
+            println!("offsets {offset_ms} and {bobs_offset_ms} ms");
+            Sim::run(1, async |sim| {
+                let [ann, bob] = sim.community(["ann", "bob"]).await;
+                let backup = sim.back_up(&ann);
+                use_all_features(&sim, &ann, &bob, 0).await;
+
+                // Requests may fail during that run. A callee evicts a call after a day.
+                let ann = restart(&sim, &ann, offset_ms).await;
+                let bob = restart(&sim, &bob, bobs_offset_ms).await;
+                ann.register(ECHO, async |_, number| Ok(number))
+                    .await
+                    .unwrap();
+                sim.sleep(MINUTE).await;
+                _ = bob.call(ECHO, 0).await;
+                _ = ann.topic("absurd").publish(&0).await;
+                _ = ann.map("facts").put("tea", &"absurd").await;
+                sim.fast_forward(2 * DAY).await;
+                sim.sleep(MINUTE).await;
+
+                let bob = restart(&sim, &bob, 0).await;
+                for run in 1..3 {
+                    use_all_features(&sim, &restart(&sim, &ann, 0).await, &bob, run).await;
+                }
+                use_all_features(&sim, &sim.restore(&ann, &backup).await, &bob, 3).await;
+            });
+        }
     }
 }
