@@ -354,3 +354,34 @@ fn one_run_with_an_absurd_date_spoils_nothing_for_good() {
         }
     }
 }
+
+#[test]
+fn redated_writes_follow_those_that_are_too_little_ahead_to_be_redated() {
+    Sim::run(1, async |sim| {
+        let [mut ann, bob] = sim.community(["ann", "bob"]).await;
+        for (amount, minutes) in [(100, 9), (10, 20), (1, 30)] {
+            sim.set_clock_offset(&ann, ahead(minutes * MINUTE));
+            ann.log("quotes").append(&amount).await.unwrap();
+            for key in ["folded", "deleted"] {
+                ann.counter("karma").add(key, amount).await.unwrap();
+            }
+            ann = sim.restart(&ann).await;
+            sim.sleep(30 * SECOND).await;
+        }
+        ann.counter("karma").delete("deleted").await.unwrap();
+        sim.set_clock_offset(&ann, 0);
+        sim.sleep(HOUR).await;
+
+        for bot in [&ann, &bob] {
+            assert_eq!(bot.counter("karma").get("folded").await, Ok(111));
+            assert_eq!(bot.counter("karma").get("deleted").await, Ok(0));
+            let records = bot
+                .log::<i64>("quotes")
+                .scan()
+                .collect_valid()
+                .await
+                .unwrap();
+            assert!(records.iter().map(|it| it.value).eq([100, 10, 1]));
+        }
+    });
+}

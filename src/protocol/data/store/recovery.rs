@@ -79,6 +79,12 @@ impl EntryStore {
             (signed.since(), is_base)
         });
 
+        // Earlier writes of this bot can be up to ten minutes ahead, and keep their dates. The new
+        // dates must follow those too, or a tombstone or base would no longer hide them.
+        let own_dates = self.index.by_author(&self.local_id).map(SignedEntry::since);
+        let kept_dates = own_dates.filter(|since| !is_future(now, *since));
+        let mut previous = kept_dates.max().unwrap_or_default();
+
         let can_sign = self.can_sign();
         for signed in future {
             if can_sign && signed.author() == self.local_id {
@@ -87,7 +93,8 @@ impl EntryStore {
                     since: None,
                     ..LocalWrite::renewal(&signed)
                 };
-                self.sign_and_insert(now, &write);
+                let lower = previous.max(self.latest_rival(now, &write));
+                previous = self.sign_above(now, &write, lower).since();
                 redated.own += 1;
             } else {
                 self.remove(&self.index.hasher.tree_key_of(&signed), Removal::Future);

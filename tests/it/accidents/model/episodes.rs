@@ -4,7 +4,7 @@
 //! From then on every bot must accept writes, and every confirmed write must last, also past the
 //! date that the wrong clock showed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use interbot::sim::Invariant;
@@ -22,6 +22,9 @@ enum Twist {
     Lasts {
         skew: Duration,
     },
+    /// The clock is half an hour fast for about as long, and the bots restart meanwhile. Their first
+    /// writes are then too little ahead to be redated.
+    LastsAsLongAsItsSize,
     /// Some bot is switched off from after the correction until the future date has passed.
     OffAfter,
     /// One of the fast bots is switched off from before the correction until then.
@@ -48,12 +51,21 @@ struct FastBackup {
     write: Candidate,
 }
 
+/// A log and a counter that only one bot writes, so that their contents are defined with any clock.
+#[derive(Default)]
+struct OwnCollections {
+    /// The ids of the records, oldest first.
+    records: VecDeque<String>,
+    total: i64,
+}
+
 struct Episodes {
     sim: Sim,
     random: TestRng,
     /// Writes with fast clocks have no defined order among bots, so a key can have several.
     candidates: BTreeMap<String, Vec<Candidate>>,
     total: i64,
+    own: [OwnCollections; NAMES.len()],
     /// The number of writes so far, which makes each value unique.
     count: u64,
 }
@@ -103,6 +115,29 @@ impl Episodes {
         (key, write)
     }
 
+    /// Appends to the bot's own log, and adds to its own counter or deletes it.
+    async fn write_own_collections(&mut self, author: usize) {
+        let bot = self.bot(author);
+        let own = &mut self.own[author];
+
+        // The log is trimmed to stay within the quota.
+        let log = bot.log(NAMES[author]);
+        own.records
+            .push_back(log.append(&self.count).await.unwrap());
+        if own.records.len() > 12 {
+            log.remove(&own.records.pop_front().unwrap()).await.unwrap();
+        }
+
+        let streaks = bot.counter("streaks");
+        if self.random.random_ratio(1, 4) {
+            streaks.delete(NAMES[author]).await.unwrap();
+            own.total = 0;
+        } else {
+            streaks.add(NAMES[author], 1).await.unwrap();
+            own.total += 1;
+        }
+    }
+
     async fn write_with_right_clocks(&mut self) {
         for _ in 0..self.random.random_range(2..7) {
             let author = self.pick(&self.running());
@@ -111,24 +146,29 @@ impl Episodes {
     }
 
     /// Lets the bots in `fast` write and collect garbage. Returns a backup of the first writer.
-    async fn write_with_fast_clocks(&mut self, fast: &[usize], lasts: bool) -> FastBackup {
+    async fn write_with_fast_clocks(&mut self, fast: &[usize], twist: Twist) -> FastBackup {
         let (key, write) = self.write(fast[0], true).await;
         let backup = self.sim.back_up(&self.bot(fast[0]));
 
-        let writes = if lasts {
-            60
-        } else {
-            self.random.random_range(1..7)
+        let writes = match twist {
+            Twist::Lasts { .. } => 60,
+            Twist::LastsAsLongAsItsSize => 10,
+            _ => self.random.random_range(1..7),
         };
         for _ in 0..writes {
             let author = self.pick(fast);
             self.write(author, true).await;
-            if lasts {
+            self.write_own_collections(author).await;
+
+            if matches!(twist, Twist::Lasts { .. } | Twist::LastsAsLongAsItsSize) {
                 self.sim
                     .sleep(self.random.random_range(0..360) * SECOND)
                     .await;
             } else if self.random.random_ratio(1, 12) {
                 self.raise_floor(author).await;
+            }
+            if twist == Twist::LastsAsLongAsItsSize && self.random.random() {
+                self.sim.restart(&self.bot(author)).await;
             }
         }
         FastBackup { backup, key, write }
@@ -172,6 +212,20 @@ impl Episodes {
                     "the counter is {found} at {index}, not {}",
                     self.total
                 ));
+            }
+
+            for (name, own) in NAMES.into_iter().zip(&self.own) {
+                let records = bot.log::<u64>(name).scan().collect_valid().await.unwrap();
+                if !records.iter().map(|record| &record.id).eq(&own.records) {
+                    faults.push(format!("the log of {name} is {records:?} at {index}"));
+                }
+                let found = bot.counter("streaks").get(name).await.unwrap();
+                if found != own.total {
+                    faults.push(format!(
+                        "{name} counts {found} at {index}, not {}",
+                        own.total
+                    ));
+                }
             }
         }
         if roots.iter().any(|root| *root != roots[0]) {
@@ -224,11 +278,10 @@ impl Episodes {
         self.verify("the first writes").await;
 
         // The clocks are wrong.
-        let lasts = matches!(twist, Twist::Lasts { .. });
-        let error = if lasts {
-            2 * HOUR
-        } else {
-            self.pick(&[2 * HOUR, 365 * DAY])
+        let error = match twist {
+            Twist::Lasts { .. } => 2 * HOUR,
+            Twist::LastsAsLongAsItsSize => 30 * MINUTE,
+            _ => self.pick(&[2 * HOUR, 365 * DAY]),
         };
         let first = self.random.random_range(0..NAMES.len());
         let wrong: Vec<usize> = (first..first + sharers)
@@ -237,7 +290,7 @@ impl Episodes {
         self.set_wrong_clocks(&wrong, error, twist).await;
         let mut backup = None;
         if twist != Twist::Slow {
-            backup = Some(self.write_with_fast_clocks(&wrong, lasts).await);
+            backup = Some(self.write_with_fast_clocks(&wrong, twist).await);
         }
         backup = backup.filter(|_| twist == Twist::Backup);
         if twist == Twist::OffBefore {
@@ -301,6 +354,7 @@ fn check(seeds: Range<u64>, sharers: usize, twist: Twist) {
                 random: TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4)),
                 candidates: BTreeMap::new(),
                 total: 0,
+                own: Default::default(),
                 count: 0,
             };
             for _ in 0..2 {
@@ -311,7 +365,7 @@ fn check(seeds: Range<u64>, sharers: usize, twist: Twist) {
 }
 
 /// The number of bots that share the wrong clock, and what else happens.
-const SCENARIOS: [(usize, Twist); 11] = [
+const SCENARIOS: [(usize, Twist); 13] = [
     (1, Twist::None),
     (2, Twist::None),
     (3, Twist::None),
@@ -327,6 +381,8 @@ const SCENARIOS: [(usize, Twist); 11] = [
             skew: Duration::from_secs(120),
         },
     ),
+    (1, Twist::LastsAsLongAsItsSize),
+    (2, Twist::LastsAsLongAsItsSize),
     (1, Twist::OffAfter),
     (2, Twist::OffAfter),
     (2, Twist::OffBefore),
