@@ -307,3 +307,29 @@ fn resume_after_a_restore_redates_nothing_by_a_slow_clock() {
         assert_eq!(entry(&ann, "tea").await.written_at, date);
     });
 }
+
+#[test]
+fn restored_bot_keeps_deletions_that_return_before_the_values_which_they_hide() {
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = 16;
+        sim.set_rules(rules);
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let backup = sim.back_up(&bob);
+        let keys = Vec::from_iter((0..10).map(|key| format!("spam{key}")));
+        for key in &keys {
+            put(&ann, key, "spam").await;
+            sim.sleep(SECOND).await;
+            assert_eq!(bob.map::<String>("facts").delete(key).await, Ok(true));
+        }
+        sim.settle().await;
+
+        let bob = sim.restore(&bob, &backup).await;
+        sim.settle().await;
+        raise_floor(&bob).await;
+        sim.settle().await;
+        for key in &keys {
+            assert_eq!(get(&ann, key).await, None);
+        }
+    });
+}

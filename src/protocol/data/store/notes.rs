@@ -307,7 +307,8 @@ impl EntryStore {
         // has lost its pin never regains it. A pin only decides whether a deletion counts, so it is
         // not tracked for a live entry that never expires.
         let old_pin = old.and_then(|old| old.pinned_by);
-        let was_pinned = is_new || old_pin.is_some();
+        // A restored bot can get its deletions back before the entries that they hide.
+        let was_pinned = is_new || old_pin.is_some() || self.is_restored;
         let may_be_pinned = was_pinned && (is_deletion || signed.expiry().is_some());
         let hidden_author = if is_deletion || may_be_pinned {
             self.author_hidden_by(signed)
