@@ -333,3 +333,26 @@ fn restored_bot_keeps_deletions_that_return_before_the_values_which_they_hide() 
         }
     });
 }
+
+#[test]
+fn forgotten_marker_voids_no_write_that_was_made_with_the_clock_of_the_backup() {
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = 16;
+        sim.set_rules(rules);
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let backup = sim.back_up(&ann);
+        sim.fast_forward(DAY).await;
+        sim.settle().await;
+        raise_floor(&ann).await;
+        sim.settle().await;
+
+        sim.set_clock_offset(&ann, -ahead(DAY));
+        let ann = sim.restore(&ann, &backup).await;
+        put(&ann, "tea", "hot").await;
+        sim.sleep(MINUTE).await;
+        sim.set_clock_offset(&ann, 0);
+        sim.settle().await;
+        assert_eq!(get(&bob, "tea").await.as_deref(), Some("hot"));
+    });
+}

@@ -163,7 +163,8 @@ impl EntryStore {
         // from the backup can look like one if a fast clock has dated it, so leave out future ones.
         displaced.retain(|own| {
             let is_new = own.since() >= first && !is_future(self.index.clock(), own.since());
-            is_new && own.since() > signed.since()
+            // A forgotten marker cannot have been meant to void a new write, whatever their dates.
+            is_new && (signed.namespace() == Namespace::GC || own.since() > signed.since())
         });
         displaced
     }
