@@ -46,8 +46,8 @@ pub enum UsageError {
     ///
     /// Other members can cause this, for example by deciding a proposal before this bot has voted.
     /// Show the text to the bot's owner, and carry on.
-    #[error("{0}")]
-    Refused(String),
+    #[error(transparent)]
+    Refused(Refusal),
     /// The storage items belong to another bot or community. Use separate storage for each.
     #[error("the stored state belongs to another bot or community")]
     ForeignStorage,
@@ -60,4 +60,46 @@ pub enum UsageError {
     /// without items.
     #[error("storage item `{0}` is damaged or missing")]
     StorageCorrupted(String),
+}
+
+/// Why the ledger does not allow a command of [`Voting`](crate::membership::Voting).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// This bot has yet to be admitted, has left, or was removed.
+    #[error("this bot is not a member of the community")]
+    NotAMember,
+    /// This bot has no vote to use or to give up.
+    #[error("this bot is not a voter")]
+    NotAVoter,
+    /// The community uses this protocol version, or the command would support it, and this release
+    /// does not implement it.
+    #[error("this needs protocol version {0}, so upgrade interbot")]
+    UnsupportedVersion(u16),
+    /// The proposal with this number has been closed, or is not in this bot's ledger.
+    #[error("proposal {0} is not open")]
+    ProposalNotOpen(u64),
+    /// Another member has made the proposal that was to be withdrawn.
+    #[error("only the author can withdraw a proposal")]
+    NotTheAuthor,
+    /// The vote repeats this bot's previous one, or the same command or a departure is pending.
+    #[error("this bot has already submitted that request")]
+    AlreadySubmitted,
+    /// This bot has voted three times on the proposal.
+    #[error("this bot cannot change its vote again")]
+    TooManyRevisions,
+    /// This bot has four proposals, or three and the change is no removal or demotion to a reader.
+    /// A slot becomes free when its proposal passes or the voting period ends.
+    #[error("this bot has too many proposals; wait until one passes or its voting period ends")]
+    NoFreeSlot,
+    /// The proposal would have no effect if it passed.
+    #[error("the proposal would change nothing")]
+    NoChange,
+    /// The change would leave no voter, exceed the maximum number of voters or members, or lower the
+    /// protocol version.
+    #[error("the change would leave no voter, exceed the maximum size, or lower the version")]
+    Inapplicable,
+    /// This bot is the only voter, and so can neither leave nor resign.
+    #[error("no voter would remain")]
+    LastVoter,
 }

@@ -344,6 +344,7 @@ pub mod link {
 /// The [owners' guide](manual::owners) explains the rules, and the
 /// [specification](manual::membership) defines the protocol.
 pub mod membership {
+    pub use crate::convention::Refusal;
     pub use crate::machine::voting::{Voting, VotingEvent};
     pub use crate::protocol::membership::{
         BlockId, Change, Checkpoint, Choice, Decision, Departure, FaultModel, FormerMember,

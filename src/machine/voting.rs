@@ -1,7 +1,7 @@
 //! Join/leave voting without a node.
 
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::driver::{Driver, PeerLink, Standalone, clamp};
 use super::{GossipAction, GossipInput};
-use crate::convention::{Output, UsageError};
+use crate::convention::{Output, Refusal, UsageError};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
@@ -291,19 +291,41 @@ fn repeat_unanswered_proposals(driver: &mut Driver<Membership>) {
 
 /// Converts the error of a command. An argument that no ledger would accept is the host's mistake.
 /// Anything else depends on the state of the community, and is a refusal.
-fn command_error(error: MembershipError) -> UsageError {
-    match error {
-        MembershipError::InvalidTransaction(InvalidTransaction::InvalidText) => {
-            UsageError::InvalidArgument("a name or reason is too long or has control characters")
-        }
-        MembershipError::InvalidTransaction(InvalidTransaction::InvalidKey) => {
-            UsageError::InvalidArgument("the public key is invalid")
-        }
-        MembershipError::InvalidTransaction(InvalidTransaction::InvalidRules(_)) => {
-            UsageError::InvalidArgument("the rules are out of range")
-        }
-        _ => UsageError::Refused(error.to_string()),
-    }
+const fn command_error(error: MembershipError) -> UsageError {
+    // The other errors belong to recoveries, and to transactions that other bots have made.
+    const OTHER: UsageError = UsageError::WrongState("the ledger does not allow this command");
+
+    UsageError::Refused(match error {
+        MembershipError::UnsupportedVersion(version) => Refusal::UnsupportedVersion(version),
+        MembershipError::AlreadySubmitted => Refusal::AlreadySubmitted,
+        MembershipError::SlotReserved => Refusal::NoFreeSlot,
+        MembershipError::NoChange => Refusal::NoChange,
+        MembershipError::Inapplicable => Refusal::Inapplicable,
+        MembershipError::InvalidTransaction(invalid) => match invalid {
+            InvalidTransaction::NotAMember => Refusal::NotAMember,
+            InvalidTransaction::NotAVoter | InvalidTransaction::WrongStatus => Refusal::NotAVoter,
+            InvalidTransaction::ProposalNotOpen(number) => Refusal::ProposalNotOpen(number),
+            InvalidTransaction::NotTheAuthor => Refusal::NotTheAuthor,
+            InvalidTransaction::TooManyRevisions => Refusal::TooManyRevisions,
+            InvalidTransaction::TooManyProposals => Refusal::NoFreeSlot,
+            InvalidTransaction::VersionLowered => Refusal::Inapplicable,
+            InvalidTransaction::LastVoter => Refusal::LastVoter,
+
+            InvalidTransaction::InvalidText => {
+                return UsageError::InvalidArgument(
+                    "a name or reason is too long or has control characters",
+                );
+            }
+            InvalidTransaction::InvalidKey => {
+                return UsageError::InvalidArgument("the public key is invalid");
+            }
+            InvalidTransaction::InvalidRules(_) => {
+                return UsageError::InvalidArgument("the rules are out of range");
+            }
+            _ => return OTHER,
+        },
+        _ => return OTHER,
+    })
 }
 
 fn storage_error(error: RestoreError) -> UsageError {

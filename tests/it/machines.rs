@@ -12,7 +12,7 @@ use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
 use interbot::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use interbot::machine::{GossipAction, GossipInput};
 use interbot::membership::{
-    Change, Choice, Departure, Genesis, MemberRole, Rules, Voting, VotingEvent,
+    Change, Choice, Departure, Genesis, MemberRole, Refusal, Rules, Voting, VotingEvent,
 };
 use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UnixMillis, UsageError};
 
@@ -360,7 +360,7 @@ fn bot_that_is_no_voter_cannot_propose() {
     let mut bot = voter(3, Vec::new()).expect("there are no items");
     let (key, role, name) = (id(3), MemberRole::Voter, "eve".into());
     let error = bot.propose(NOW, Change::SetRole { key, role, name }, "");
-    assert!(matches!(error, Err(UsageError::Refused(_))));
+    assert_eq!(error, Err(UsageError::Refused(Refusal::NotAMember)));
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
 }
 

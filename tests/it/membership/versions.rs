@@ -94,7 +94,7 @@ fn voting_alone_stops_at_the_amendment() {
     assert!(bot.is_outdated());
     assert!(!bot.may_share_with(&peer));
     let error = bot.leave(NOW, Departure::Exit).unwrap_err();
-    let reason = MembershipError::UnsupportedVersion(2).to_string();
+    let reason = Refusal::UnsupportedVersion(2);
     assert_eq!(error, UsageError::Refused(reason));
 }
 
