@@ -199,6 +199,17 @@ impl Voting {
         self.submit(now, |machine, now| machine.vote(now, proposal, choice))
     }
 
+    /// Submits the withdrawal of a proposal of this bot. Its slot stays occupied until the voting
+    /// period ends.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::Refused`] if the proposal is not open, has another author, or is
+    /// already being withdrawn.
+    pub fn withdraw(&mut self, now: Now, proposal: ProposalId) -> Result<SubmissionId, UsageError> {
+        self.submit(now, |machine, now| machine.withdraw(now, proposal))
+    }
+
     /// Submits this bot's resignation as a voter, or its exit from the community.
     ///
     /// The other voters may need this bot's vote until [`VotingEvent::SubmissionEnded`]. Keep it
@@ -218,14 +229,22 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] unless this bot waits for that reason.
+    /// Returns [`UsageError::WrongState`] unless this bot is [paused](Self::is_paused).
     pub fn resume(&mut self, now: Now) -> Result<(), UsageError> {
         self.0.ensure_running()?;
-        if !self.0.machine.is_paused() {
+        if !self.is_paused() {
             return Err(UsageError::WrongState("the bot is not paused"));
         }
         self.0.run(now, |driver| driver.machine.resume(driver.now));
         Ok(())
+    }
+
+    /// Returns `true` if this bot is a sole voter that was restored from a backup, and decides
+    /// nothing until it has heard from every other member. A sole member waits for
+    /// [`resume`](Self::resume). Commands are accepted meanwhile, but wait too, so tell the owner.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.0.machine.is_paused()
     }
 
     /// Returns this bot's id.

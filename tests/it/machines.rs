@@ -684,3 +684,82 @@ fn voting_reports_foreign_and_damaged_items() {
     let event = VotingEvent::StorageCorrupted(vec!["membership/local".into()]);
     assert!(drain(|| bot.poll()).contains(&GossipAction::Notify(event)));
 }
+
+#[test]
+fn restored_sole_voter_is_paused_until_it_resumes() {
+    let mut bot = with_sole_founder(1);
+    assert!(!bot.is_paused());
+    let mut backup = writes(&drain(|| bot.poll()));
+    backup.extend(StorageItem::restore_marks(&id(1)));
+    let genesis = bot.ledger().genesis().clone();
+    let restored = Voting::open(Arc::new(RustCrypto), &identity(1), genesis, NOW, backup);
+    let mut bot = restored.expect("the backup is intact");
+
+    decide(&mut bot, 0, admission_of_bob());
+    assert!(bot.is_paused() && !bot.may_share_with(&id(2)));
+    assert_eq!(bot.resume(at(60)), Ok(()));
+    tick(&mut bot, at(60));
+    assert!(!bot.is_paused() && bot.may_share_with(&id(2)));
+}
+
+#[test]
+fn each_refusal_names_its_reason() {
+    let refused = |reason| Err(UsageError::Refused(reason));
+    let set_role = |seed, role| Change::SetRole {
+        key: id(seed),
+        role,
+        name: String::new(),
+    };
+    let mut bots = linked_voters();
+    for seed in 3..6 {
+        assert!(
+            bots[0]
+                .propose(NOW, set_role(seed, MemberRole::Learner), "")
+                .is_ok()
+        );
+    }
+    exchange_until(&mut bots, 0, |_, _| false);
+
+    let [ann, bob] = &mut bots;
+    let open = ann.ledger().state().proposal(1).expect("it is open").id;
+    assert_eq!(
+        ann.propose(NOW, set_role(6, MemberRole::Learner), ""),
+        refused(Refusal::NoFreeSlot)
+    );
+    assert_eq!(
+        bob.propose(NOW, set_role(1, MemberRole::Voter), ""),
+        refused(Refusal::NoChange)
+    );
+    assert_eq!(bob.withdraw(NOW, open), refused(Refusal::NotTheAuthor));
+    assert_eq!(
+        ann.vote(NOW, open, Choice::Yes),
+        refused(Refusal::AlreadySubmitted)
+    );
+    for choice in [Choice::No, Choice::Yes] {
+        assert!(ann.vote(NOW, open, choice).is_ok());
+    }
+    assert_eq!(
+        ann.vote(NOW, open, Choice::No),
+        refused(Refusal::TooManyRevisions)
+    );
+
+    assert!(ann.withdraw(NOW, open).is_ok());
+    exchange_until(&mut bots, 10, |_, _| false);
+    assert_eq!(
+        bots[1].vote(NOW, open, Choice::Yes),
+        refused(Refusal::ProposalNotOpen(1))
+    );
+
+    assert!(bots[0].leave(NOW, Departure::Resign).is_ok());
+    exchange_until(&mut bots, 20, |_, _| false);
+    let [ann, bob] = &mut bots;
+    assert_eq!(
+        ann.leave(NOW, Departure::Resign),
+        refused(Refusal::NotAVoter)
+    );
+    assert_eq!(bob.leave(NOW, Departure::Exit), refused(Refusal::LastVoter));
+    assert_eq!(
+        bob.propose(NOW, removal_of_bob(), ""),
+        refused(Refusal::Inapplicable)
+    );
+}
