@@ -285,9 +285,16 @@ impl Voting {
         call: impl FnOnce(&mut Membership, Now) -> Result<SubmissionId, MembershipError>,
     ) -> Result<SubmissionId, UsageError> {
         self.0.ensure_running()?;
-        self.0
-            .run(now, |driver| call(&mut driver.machine, driver.now))
-            .map_err(command_error)
+
+        let before = self.0.now;
+        let result = self
+            .0
+            .run(now, |driver| call(&mut driver.machine, driver.now));
+        if result.is_err() {
+            // A failed command has no effect, not even on the time. Only the driver has noted that.
+            self.0.now = before;
+        }
+        result.map_err(command_error)
     }
 }
 

@@ -763,3 +763,15 @@ fn each_refusal_names_its_reason() {
         refused(Refusal::Inapplicable)
     );
 }
+
+#[test]
+fn refused_command_does_not_advance_the_clock() {
+    let [mut bot, mut twin] = [1, 1].map(with_sole_founder);
+    assert!(bot.leave(at(3_600), Departure::Exit).is_err());
+
+    let [actual, expected] = [&mut bot, &mut twin].map(|bot| {
+        assert_eq!(bot.handle(NOW, link_up(3, LinkKind::Member)), Ok(()));
+        (drain(|| bot.poll()), bot.poll())
+    });
+    assert_eq!(actual, expected);
+}
