@@ -125,7 +125,7 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
 }
 
 /// A single-use X25519 key pair. Implementations must zero the secret on drop.
-pub trait Ephemeral: Send {
+pub trait Ephemeral: Send + Sync {
     /// Returns the X25519 public key.
     fn public(&self) -> [u8; 32];
     /// Computes the X25519 shared secret with the public key `peer`.
@@ -142,7 +142,7 @@ pub trait Signer: Send + Sync {
 }
 
 /// A keyed AEAD cipher. The 12-byte nonce is four zero bytes followed by the big-endian `counter`.
-pub trait Aead: Send {
+pub trait Aead: Send + Sync {
     /// Encrypts `text` in place and returns the authentication tag.
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN];
     /// Decrypts `sealed` (ciphertext followed by tag) in place and returns the plaintext.

@@ -82,7 +82,8 @@ struct AeadKey<A>(A);
 impl<A> Aead for AeadKey<A>
 where
     A: AeadInOut<NonceSize = aes_gcm::aead::consts::U12, TagSize = aes_gcm::aead::consts::U16>
-        + Send,
+        + Send
+        + Sync,
 {
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN] {
         self.0

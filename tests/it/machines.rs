@@ -775,3 +775,13 @@ fn refused_command_does_not_advance_the_clock() {
     });
     assert_eq!(actual, expected);
 }
+
+/// A spawned task can hold a reference to any state machine across an `await`.
+const _: () = {
+    const fn assert_send_and_sync<T: Send + Sync>() {}
+    assert_send_and_sync::<interbot::Node>();
+    assert_send_and_sync::<interbot::link::Link>();
+    assert_send_and_sync::<interbot::merkle::SyncInitiator>();
+    assert_send_and_sync::<HeadGossip>();
+    assert_send_and_sync::<Voting>();
+};
