@@ -22,7 +22,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use zeroize::Zeroizing;
+/// The wrapper of the `zeroize` crate, in which this API passes secrets.
+#[doc(no_inline)]
+pub use zeroize::Zeroizing;
 
 #[cfg(feature = "node")]
 pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};

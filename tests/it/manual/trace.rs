@@ -8,13 +8,14 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::crypto::{
+    Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer, Zeroizing,
+};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
 use interbot::link::{
     ChallengeCache, CloseCode, Link, LinkAction, LinkConfig, LinkInput, LinkKind,
 };
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
-use zeroize::Zeroizing;
 
 use crate::link::TestLink;
 
