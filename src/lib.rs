@@ -160,6 +160,9 @@
 //! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
 //!
+//! The crate enables no feature of `blake3`, which then uses assembly on x86 if it finds a C
+//! compiler, and needs one on AArch64. Enable its feature `pure` in your application to avoid that.
+//!
 //! # Serialisation
 //!
 //! With the feature `serde`, these types and everything in them survive a round trip through CBOR
