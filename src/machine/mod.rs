@@ -58,6 +58,13 @@
 //!    limit the rate of each peer's messages, and the bytes that wait to be written to it. Close a
 //!    link that exceeds the latter with [`PeerError::Stalled`].
 //!
+//! | limit | a value that honest peers do not reach |
+//! | --- | --- |
+//! | streams with strangers | 32 |
+//! | links per peer | 2 |
+//! | messages per link | 5,000 per second after a burst of 10,000, as in a node. Above that, pause reading. |
+//! | unwritten bytes per link | 2 MiB plus the size of your table, with 100 bytes more per entry. A sync session can queue all of it at once: 12 MB for 3,000 rows of 4 kB. |
+//!
 //! **Sharing a link**
 //!
 //! 5. Pass [`LinkAction::Open`] to both `Voting` and `HeadGossip` as [`GossipInput::LinkUp`], and
