@@ -371,7 +371,10 @@ impl Bot {
                     .admit(self.now.instant, &mut self.challenges)?;
             }
             LinkAction::Open { peer, kind } => {
-                if let Some(redial) = self.redials.get_mut(&peer) {
+                // A link that may carry only blocks counts as a failure (2).
+                if self.voting.may_share_with(&peer)
+                    && let Some(redial) = self.redials.get_mut(&peer)
+                {
                     redial.delay = Duration::ZERO;
                 }
                 self.tell_both(GossipInput::LinkUp {
