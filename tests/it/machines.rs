@@ -528,6 +528,38 @@ fn host_can_drop_a_voter_as_soon_as_its_departure_has_ended() {
     }
 }
 
+#[test]
+fn host_can_drop_a_voter_as_soon_as_it_reports_its_removal_or_demotion() {
+    for (leaver, other) in [(0, 1), (1, 0)] {
+        let key = id([1, 2][leaver]);
+        let cutoff = UnixMillis(0);
+        for change in [
+            Change::Remove { key, cutoff },
+            Change::Restrict { key, cutoff },
+        ] {
+            let mut bots = linked_voters();
+            assert!(bots[other].propose(NOW, change, "").is_ok());
+            exchange_until(&mut bots, 0, |_, _| false);
+            let open = bots[leaver]
+                .ledger()
+                .state()
+                .proposal(1)
+                .expect("it is open")
+                .id;
+            assert!(bots[leaver].vote(NOW, open, Choice::Yes).is_ok());
+
+            assert!(exchange_until(&mut bots, 10, |bot, action| {
+                bot == leaver
+                    && matches!(
+                        action,
+                        GossipAction::Notify(VotingEvent::MemberChanged { .. })
+                    )
+            }));
+            assert_eq!(bots[other].ledger().state().voters(), [bots[other].id()]);
+        }
+    }
+}
+
 fn events<E>(actions: Vec<GossipAction<E>>) -> Vec<E> {
     let events = actions.into_iter().filter_map(|action| match action {
         GossipAction::Notify(event) => Some(event),

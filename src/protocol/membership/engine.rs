@@ -22,7 +22,7 @@ use super::consensus::{ConsensusMessage, Driver, DriverOutput};
 use super::events::{MembershipAction, MembershipEvent};
 use super::evidence::Evidence;
 use super::genesis::Genesis;
-use super::governance::{InvalidBlock, InvalidTransaction};
+use super::governance::{self, InvalidBlock, InvalidTransaction};
 use super::handover::Handover;
 use super::inventory::Inventory;
 use super::invitation::TokenHash;
@@ -381,7 +381,7 @@ impl Engine {
         self.is_dirty = true;
     }
 
-    /// Verifies and applies a certified block that a peer has supplied (M-44).
+    /// Verifies and applies a certified block up to the owner's checkpoint (M-55).
     pub(super) fn append(
         &mut self,
         now: Now,
@@ -397,21 +397,55 @@ impl Engine {
         Ok(())
     }
 
-    /// Commits the block that ends this bot's vote.
-    pub(super) fn complete_handover(&mut self, now: Now, out: &mut ActionQueue) {
-        if let Some(handover) = self.handover.take() {
-            self.commit(now, handover.committed, out);
-            self.prolong_startup(now.instant);
+    /// Like [`append`](Self::append), for block sync (M-44), but holds back a block that ends this
+    /// bot's vote (M-28.4). `committed` must not be a recovery block.
+    pub(super) fn append_or_hold(
+        &mut self,
+        now: Now,
+        committed: CommittedBlock,
+        out: &mut ActionQueue,
+    ) -> Result<(), InvalidBlock> {
+        let (next, events) = self.ledger.verify(&committed, &*self.key.crypto)?;
+        self.commit_or_hold(now, committed, next, events, out);
+        if let Some(handover) = &mut self.handover {
+            handover.is_supplied = true;
+        }
+        self.prolong_startup(now.instant);
+        Ok(())
+    }
+
+    /// Commits a verified block, which produces the state `next` and `events`. If it ends this
+    /// bot's vote, starts a handover instead, unless that has begun.
+    fn commit_or_hold(
+        &mut self,
+        now: Now,
+        committed: CommittedBlock,
+        next: MembershipState,
+        events: Vec<MembershipEvent>,
+        out: &mut ActionQueue,
+    ) {
+        if self.state().is_voter(&self.key.id) && !next.is_voter(&self.key.id) {
+            self.handover.get_or_insert(Handover::new(committed, next));
+        } else {
+            self.ledger.push(committed, next, &events);
+            self.on_committed(now, events, out);
         }
     }
 
-    /// Applies a block that has been verified at the present tip.
-    fn commit(&mut self, now: Now, committed: CommittedBlock, out: &mut ActionQueue) {
-        let events = self
-            .ledger
-            .append_verified(committed)
-            .expect("the block has been verified");
-        self.on_committed(now, events, out);
+    /// Returns `true` if block sync pauses, because its latest block is being held back.
+    pub(super) fn holds_supplied_block(&self) -> bool {
+        self.handover.as_ref().is_some_and(|it| it.is_supplied)
+    }
+
+    /// Commits the block that ends this bot's vote.
+    pub(super) fn complete_handover(&mut self, now: Now, out: &mut ActionQueue) {
+        if let Some(handover) = self.handover.take() {
+            let events = self
+                .ledger
+                .append_verified(handover.committed)
+                .expect("the block has been verified at this tip");
+            self.on_committed(now, events, out);
+        }
     }
 
     fn prolong_startup(&mut self, now: Instant) {
@@ -688,6 +722,11 @@ impl Engine {
             return;
         }
 
+        // Further blocks may follow, in which this bot was a voter again.
+        if self.holds_supplied_block() {
+            self.prolong_startup(now);
+        }
+
         let state = self.ledger.state();
         // M-33.2: a voter counts towards the quorum if it is reachable, or if a recent vote of it
         // has arrived, which other members may have relayed.
@@ -889,13 +928,12 @@ impl Engine {
                 DriverOutput::Log { received, signed } => self.append_log(received, signed, out),
                 DriverOutput::Equivocation(evidence) => self.add_evidence(evidence, out),
                 DriverOutput::Commit(committed) => {
-                    let Some(handover) = Handover::of(self.state(), &committed, &self.key.id)
-                    else {
-                        self.commit(now, committed, out);
+                    let (next, events) = governance::replay(self.state(), &committed.block)
+                        .expect("the driver stores only valid blocks");
+                    self.commit_or_hold(now, committed, next, events, out);
+                    if self.handover.is_none() {
                         return self.is_participant();
-                    };
-                    // Block sync may have supplied the same block already.
-                    self.handover.get_or_insert(handover);
+                    }
                 }
             }
         }

@@ -11,10 +11,8 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use super::block::CommittedBlock;
-use super::governance;
 use super::peer::Peer;
 use super::state::MembershipState;
-use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
@@ -28,28 +26,22 @@ pub(super) struct Handover {
     next: MembershipState,
     /// `true` if a peer has supplied the block, which therefore outlasts this bot.
     pub(super) is_supplied: bool,
+    /// `true` if a remaining voter has announced the block. It will not dial a former member, so
+    /// it may never supply the block if its link is lost.
+    is_announced: bool,
     /// The end of the grace period, if that is running.
     pub(super) deadline: Option<Instant>,
 }
 
 impl Handover {
-    /// Returns `None` unless `committed`, which follows `state`, ends the vote of the bot `local`.
-    pub(super) fn of(
-        state: &MembershipState,
-        committed: &CommittedBlock,
-        local: &BotId,
-    ) -> Option<Self> {
-        if !state.is_voter(local) {
-            return None;
-        }
-
-        let (next, _) = governance::replay(state, &committed.block).ok()?;
-        (!next.is_voter(local)).then(|| Self {
-            committed: committed.clone(),
+    pub(super) const fn new(committed: CommittedBlock, next: MembershipState) -> Self {
+        Self {
+            committed,
             next,
             is_supplied: false,
+            is_announced: false,
             deadline: None,
-        })
+        }
     }
 
     /// Starts or cancels the grace period. Returns `true` if the block is to be committed now.
@@ -60,14 +52,20 @@ impl Handover {
         peers: &BTreeMap<LinkId, Peer>,
     ) -> bool {
         let members = || peers.values().filter(|peer| peer.gossip.is_some());
-
-        if self.is_supplied && !members().any(|peer| self.is_lagging_voter(peer)) {
+        let voters = || members().filter(|peer| self.next.is_voter(&peer.id));
+        let has_block = |peer: &Peer| {
+            peer.status
+                .is_some_and(|status| status.tip.height > state.tip().height)
+        };
+        if self.is_supplied && voters().all(has_block) {
             return true;
         }
 
-        // A malicious member can supply the block to this bot alone, or lie about its round. The
-        // honest voters then have the grace period to decide by themselves.
-        if self.is_supplied || members().any(|peer| self.may_need_certificate(state, peer)) {
+        // A malicious member can supply the block to this bot alone, or lie about its tip or round.
+        // The honest voters then have the grace period to decide by themselves.
+        self.is_announced |= voters().any(has_block);
+        let is_needed = members().any(|peer| self.may_need_certificate(state, peer));
+        if self.is_supplied || self.is_announced || is_needed {
             return *self.deadline.get_or_insert(now + GRACE_PERIOD) <= now;
         }
 
@@ -75,18 +73,12 @@ impl Handover {
         false
     }
 
-    /// Returns `true` if `peer` is a voter after the block, and has not announced that it has it.
-    fn is_lagging_voter(&self, peer: &Peer) -> bool {
-        let height = peer.status.map_or(0, |status| status.tip.height);
-        self.next.is_voter(&peer.id) && height < self.next.tip().height
-    }
-
     /// Returns `true` if `peer` has passed the decisive round without deciding.
     ///
     /// A malicious voter may have sent it a conflicting precommit, and it stores only the first
     /// (M-27). It then depends on block sync, which serves only committed blocks.
     fn may_need_certificate(&self, state: &MembershipState, peer: &Peer) -> bool {
-        // A voter that departs in the same block is holding it back too.
+        // A voter that departs in the same block may have decided late, and be waiting too.
         if state.is_voter(&peer.id) && !self.next.is_voter(&peer.id) {
             return false;
         }

@@ -235,7 +235,7 @@ impl Ledger {
     }
 
     /// Appends an executed block, with the `state` and the `events` that it has produced.
-    fn push(
+    pub(super) fn push(
         &mut self,
         committed: CommittedBlock,
         state: MembershipState,

@@ -20,7 +20,6 @@ use super::block::{Checkpoint, CommittedBlock};
 use super::events::MembershipEvent;
 use super::evidence::Evidence;
 use super::genesis::{self, Genesis, InvalidGenesis};
-use super::handover::Handover;
 use super::ledger::Ledger;
 use super::message::{MAX_PAYLOAD_LEN, MembershipMessage, MembershipViolation, payload_part};
 use super::peer::Peer;
@@ -253,7 +252,7 @@ impl Membership {
             return None;
         }
         // M-28.4: peers would only supply the block that is being held back again.
-        if engine.handover.as_ref().is_some_and(|it| it.is_supplied) {
+        if engine.holds_supplied_block() {
             return None;
         }
         let ledger = &engine.ledger;
@@ -458,15 +457,11 @@ impl Membership {
                 break;
             }
 
-            // M-28.4: other voters may still need this bot's messages. Any later blocks are
-            // requested again after the handover.
-            if let Some(handover) = Handover::of(engine.state(), &committed, &self.key.id) {
-                engine.ledger.verify(&committed, &*self.key.crypto)?;
-                engine.handover.get_or_insert(handover).is_supplied = true;
+            engine.append_or_hold(now, committed, &mut self.out)?;
+            if engine.holds_supplied_block() {
+                // Any later blocks are requested again after the handover.
                 break;
             }
-
-            engine.append(now, committed, &mut self.out)?;
         }
         Ok(())
     }

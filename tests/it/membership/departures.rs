@@ -2,7 +2,7 @@
 
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    CommittedBlock, GossipItem, MembershipMessage, MembershipViolation,
+    CommittedBlock, GossipItem, MembershipMessage, MembershipViolation, NextStep,
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::{Checkpoint, Departure, InvalidBlock};
@@ -160,6 +160,34 @@ fn member_that_lies_about_its_round_or_supplies_only_the_leaver_strands_no_voter
             usize::from(supplies_block)
         );
     }
+}
+
+#[test]
+fn leaver_finishes_if_its_link_is_lost_between_the_announcement_and_the_block() {
+    let mut community = with_decided_departure(2);
+    relink(&mut community, 1);
+    community.run_until(MINUTE, |community| community.height(1) == 1);
+    community.run_for(community.link_config.latency * 3 / 2);
+    community.crash(1);
+    switch_off_when_gone(&mut community, &[LEAVER]);
+}
+
+#[test]
+fn startup_does_not_end_while_a_supplied_block_is_held_back() {
+    let mut community = Community::new(4, 1);
+    community.take_over(3);
+    community.restart(LEAVER);
+    community.run_for(4 * SECOND);
+    supply(&mut community, 3, &block_of_departure());
+    community.run_for(2 * SECOND);
+
+    let health = community.call(LEAVER, |machine, now| {
+        machine.health(now.instant, &[].into())
+    });
+    assert_eq!(
+        health.map(|it| it.next_step),
+        Some(NextStep::WaitForStartup)
+    );
 }
 
 #[test]
