@@ -17,6 +17,7 @@ use super::*;
 /// The methods that the property makes. A second word tells apart the cases of one method.
 const REQUESTS: &[&str] = &[
     "leave",
+    "leave pending",
     "resign",
     "vote removal",
     "vote demotion",
@@ -53,6 +54,8 @@ const OTHER_METHODS: &str = "ready status metrics peers connect disconnect set_a
 enum Promise {
     /// The bot has lost its vote, and has this status instead.
     Departed(Option<MemberStatus>),
+    /// The bot leaves as soon as it reaches a quorum.
+    WillLeave,
     /// The first proposal is in the ledger, and meets this condition.
     Proposal(fn(&api::Proposal) -> bool),
     /// The bot is the sole voter of a new branch.
@@ -126,6 +129,12 @@ impl Trial {
             "leave" => {
                 commit(bot.leave()).await;
                 Promise::Departed(None)
+            }
+            "leave pending" => {
+                sim.partition([bot], []);
+                sim.sleep(MINUTE).await;
+                assert!(bot.leave().await.unwrap().pending.is_some());
+                Promise::WillLeave
             }
             "resign" => {
                 commit(bot.resign()).await;
@@ -322,6 +331,7 @@ async fn check(sim: Sim, request: &str, [voters, online, index]: [usize; 3], is_
     } else {
         sim.stop(bot).await;
     }
+    sim.heal();
     sim.sleep(MINUTE).await;
     trial.verify_without_bot(&promise, voters).await;
 
@@ -330,6 +340,10 @@ async fn check(sim: Sim, request: &str, [voters, online, index]: [usize; 3], is_
     trial.verify(&promise, &bot).await;
 
     sim.sleep(MINUTE).await;
+    let promise = match promise {
+        Promise::WillLeave => Promise::Departed(None),
+        kept => kept,
+    };
     for observer in others.iter().chain([&bot]) {
         trial.verify(&promise, observer).await;
     }
