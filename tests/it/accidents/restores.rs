@@ -38,6 +38,14 @@ fn copy_aside(sim: &Sim) {
     sim.with_network(|net| net.back_up_disk(net.bots().next().unwrap()));
 }
 
+/// Creates a community with the quota that [`raise_floor`] needs.
+async fn pair_with_small_quota(sim: &Sim) -> [Bot; 2] {
+    let mut rules = api::Rules::default();
+    rules.max_entries = 16;
+    sim.set_rules(rules);
+    sim.community(["ann", "bob"]).await
+}
+
 #[test]
 fn sole_voter_signs_no_second_block_for_a_removed_member_that_wants_to_leave() {
     Sim::run(1, async |sim| {
@@ -262,10 +270,7 @@ fn backup_with_redated_entries_reverts_no_later_write() {
 #[test]
 fn backup_with_a_future_floor_voids_no_later_write() {
     Sim::run(1, async |sim| {
-        let mut rules = api::Rules::default();
-        rules.max_entries = 16;
-        sim.set_rules(rules);
-        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let [ann, bob] = pair_with_small_quota(&sim).await;
         sim.set_clock_offset(&ann, ahead(30 * DAY));
         raise_floor(&ann).await;
         let backup = sim.back_up(&ann);
@@ -311,10 +316,7 @@ fn resume_after_a_restore_redates_nothing_by_a_slow_clock() {
 #[test]
 fn restored_bot_keeps_deletions_that_return_before_the_values_which_they_hide() {
     Sim::run(1, async |sim| {
-        let mut rules = api::Rules::default();
-        rules.max_entries = 16;
-        sim.set_rules(rules);
-        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let [ann, bob] = pair_with_small_quota(&sim).await;
         let backup = sim.back_up(&bob);
         let keys = Vec::from_iter((0..10).map(|key| format!("spam{key}")));
         for key in &keys {
@@ -337,10 +339,7 @@ fn restored_bot_keeps_deletions_that_return_before_the_values_which_they_hide() 
 #[test]
 fn forgotten_marker_voids_no_write_that_was_made_with_the_clock_of_the_backup() {
     Sim::run(1, async |sim| {
-        let mut rules = api::Rules::default();
-        rules.max_entries = 16;
-        sim.set_rules(rules);
-        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let [ann, bob] = pair_with_small_quota(&sim).await;
         let backup = sim.back_up(&ann);
         sim.fast_forward(DAY).await;
         sim.settle().await;
@@ -354,5 +353,23 @@ fn forgotten_marker_voids_no_write_that_was_made_with_the_clock_of_the_backup() 
         sim.set_clock_offset(&ann, 0);
         sim.settle().await;
         assert_eq!(get(&bob, "tea").await.as_deref(), Some("hot"));
+    });
+}
+
+#[test]
+fn backup_with_an_unsynchronised_write_revives_no_collected_value() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = pair_with_small_quota(&sim).await;
+        let ann = sim.restart(&ann).await;
+        put(&ann, "tea", "hot").await;
+        let backup = sim.back_up(&ann);
+        sim.settle().await;
+        ann.map::<String>("facts").delete("tea").await.unwrap();
+        raise_floor(&ann).await;
+        sim.settle().await;
+
+        sim.restore(&ann, &backup).await;
+        sim.settle().await;
+        assert_eq!(get(&bob, "tea").await, None);
     });
 }

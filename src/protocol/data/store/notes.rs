@@ -12,7 +12,7 @@
 //! An overwritten live entry is spare but not useless, because it comes back if the member that
 //! overwrote it is removed. A deletion does not start to count again if an older write arrives late
 //! and is hidden by it. Otherwise other members could use up this bot's quota with backdated
-//! writes.
+//! writes. The exception is a restored bot until it is synchronised.
 //!
 //! Only entries that are spare or hide a live entry have a [`Note`], so most live entries cost
 //! nothing here.
@@ -307,7 +307,7 @@ impl EntryStore {
         // has lost its pin never regains it. A pin only decides whether a deletion counts, so it is
         // not tracked for a live entry that never expires.
         let old_pin = old.and_then(|old| old.pinned_by);
-        // A restored bot can get its deletions back before the entries that they hide.
+        // The exception is a restored bot, whose deletions can return before what they hide.
         let was_pinned = is_new || old_pin.is_some() || self.is_restored;
         let may_be_pinned = was_pinned && (is_deletion || signed.expiry().is_some());
         let hidden_author = if is_deletion || may_be_pinned {

@@ -117,19 +117,26 @@ impl EntryStore {
 
     // ---- Writes that a forgotten entry can displace (E-7.2) ----
 
-    /// Stores the date of the application's write `signed`, if it is the earliest that was made
-    /// without knowing all of this bot's entries.
+    /// Notes the application's write `signed` if it was made without knowing all of this bot's
+    /// entries, and stores its date if it is the earliest.
     pub(super) fn note_unsynchronised_write(&mut self, now: UnixMillis, signed: &SignedEntry) {
+        if self.gc.has_synchronised {
+            return;
+        }
+        self.new_writes
+            .insert(self.index.hasher.tree_key_of(signed), signed.since());
+
         // An import is dated back. If its `since` were stored, older entries from a backup would
         // pass for writes that were made after the restore.
         let date = signed.since().max(EntryVersion::at(now));
-        if !self.gc.has_synchronised && self.first_unsynchronised.is_none_or(|first| date < first) {
+        if self.first_unsynchronised.is_none_or(|first| date < first) {
             self.first_unsynchronised = Some(date);
             self.persist(UNSYNCHRONISED_KEY.into(), &date.encoded(), None);
         }
     }
 
     pub(super) fn forget_unsynchronised_writes(&mut self) {
+        self.new_writes.clear();
         if self.first_unsynchronised.take().is_some() {
             self.unpersist(UNSYNCHRONISED_KEY.into());
         }
@@ -138,7 +145,8 @@ impl EntryStore {
     /// Returns this bot's writes that `signed` would replace or void, although they are later.
     ///
     /// That happens if `signed` is an own entry with a version in the future, which a restore has
-    /// made this bot forget. The writes since then could not know that they had to exceed it.
+    /// made this bot forget. The writes since then could not know that they had to exceed it. A
+    /// clock that still shows the time of the backup has the same effect.
     pub(super) fn later_writes_displaced_by(
         &self,
         signed: &SignedEntry,
@@ -159,12 +167,17 @@ impl EntryStore {
             _ => Vec::from_iter(self.signed_entry(tree_key)),
         };
 
+        // A write of this run is later than a forgotten marker, even if a slow clock has dated it.
+        let is_voided_write_of_this_run = |own: &SignedEntry| {
+            let written = self.new_writes.get(&self.index.hasher.tree_key_of(own));
+            signed.namespace() == Namespace::GC && written == Some(&own.since())
+        };
+
         // Keep the writes that were made since the restore, and are later than `signed`. An entry
         // from the backup can look like one if a fast clock has dated it, so leave out future ones.
         displaced.retain(|own| {
             let is_new = own.since() >= first && !is_future(self.index.clock(), own.since());
-            // A forgotten marker cannot have been meant to void a new write, whatever their dates.
-            is_new && (signed.namespace() == Namespace::GC || own.since() > signed.since())
+            is_new && (own.since() > signed.since() || is_voided_write_of_this_run(own))
         });
         displaced
     }

@@ -378,3 +378,32 @@ fn root_as_of_a_date_includes_the_entries_that_were_redated_after_a_fast_clock()
     put(&mut store, after(2 * MINUTE), NOTES, "later", "value");
     assert_eq!(store.root_at(EntryVersion::at(after(MINUTE))), Some(root));
 }
+
+#[test]
+fn write_that_a_later_own_entry_has_replaced_is_not_renewed_by_it_or_by_a_marker() {
+    let mut restored = store(1);
+    put(&mut restored, T0, NOTES, "key", "earlier");
+    let later = signed_at(1, after(DAY), NOTES, "key", &some_inline("later"));
+    let now = after(2 * DAY);
+    let marker = floor_at(1, now, later.version());
+
+    merge_at(&mut restored, now, &[later]);
+    assert_eq!(read(&restored, now, "key"), Some("later".into()));
+    merge_at(&mut restored, now, &[marker]);
+    assert_eq!(read(&restored, now, "key"), None);
+}
+
+#[test]
+fn unsynchronised_bot_remembers_no_more_writes_than_its_share_holds() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    for key in (0..100).map(|key| key.to_string()) {
+        put(&mut store, T0, NOTES, &key, "queued");
+        store.delete(T0, NOTES, &key).unwrap();
+        assert!(store.new_writes.len() as u64 <= 2 * SMALL_QUOTA.max_entries);
+    }
+
+    store.set_synchronised();
+    put(&mut store, T0, NOTES, "key", "value");
+    assert!(store.new_writes.is_empty());
+}
