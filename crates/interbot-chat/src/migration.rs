@@ -28,7 +28,7 @@ pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static st
 #[must_use]
 pub fn migration_failure(error: &Error) -> String {
     let cause = describe::error(error);
-    format!("{cause} This bot stays where it was, with all its data.")
+    format!("{cause} This bot has not moved, and keeps all its data.")
 }
 
 /// Returns a warning if `leaver` is the only one of `members` that is known to have an address.

@@ -86,8 +86,8 @@ impl Migrator {
 
         match outcome.await {
             Ok(()) => self.conclude(
-                "The community has admitted this bot. If it was stopped while it moved there, its \
-                 old community may still list it.",
+                "The community has admitted this bot. If it has moved there, its old community \
+                 may still list it.",
                 log,
             ),
             // The file stays, so the next start reports the outcome.

@@ -131,8 +131,8 @@ pub(crate) enum MembershipVerb {
     /// Move the running bot to another community, or back into the one that it has left
     ///
     /// The bot keeps working in its current community until the other has admitted it. It then
-    /// leaves, and restarts. If the move fails, it says why, and runs on where it was. To cancel
-    /// it, stop the bot.
+    /// leaves, and restarts. If the move fails, it says why, and keeps its data. To cancel it,
+    /// stop the bot.
     ///
     /// Only a community's sole member takes the data along, and not as a reader. If all members
     /// move, the last one therefore does, and an import would count the counters twice. If a member

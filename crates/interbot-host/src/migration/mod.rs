@@ -180,7 +180,8 @@ impl Migration {
     /// # Errors
     ///
     /// Fails if a value cannot be copied, for example with [`ErrorKind::QuotaExceeded`], and with
-    /// [`ErrorKind::InvalidState`] if the bot is no longer the sole member that it was at the start.
+    /// [`ErrorKind::InvalidState`] if the bot is no longer the sole member that it was at the start,
+    /// or has become the only voter.
     /// The other community still lists the bot, which tries to give up any vote there.
     ///
     /// The move is atomic. After an error or a crash it is either complete, or nothing has been
@@ -191,7 +192,7 @@ impl Migration {
         self.admitted(|_| {}).await?;
 
         // Only the program's bot can leave, because the other members may depend on its listener.
-        // It has no data to copy, so only a crash or a disk error can still prevent the move.
+        // It has no data to copy, so only a crash or a disk error can prevent the move once it has left.
         if self.applicant.is_some() && !self.was_sole_member {
             leave(&self.current).await;
         }
@@ -220,7 +221,7 @@ impl Migration {
         let result = self.switch(&old, role).await;
         let _ = old.stop().await;
 
-        // After a failure the bot stays in the old community, but the new one still lists it. As an
+        // After a failure the bot keeps its old state, but the new community still lists it. As an
         // absent voter it could cost that community its quorum.
         if result.is_err() && role.is_some_and(MemberStatus::is_voter) {
             let _ = self.resign().await;
@@ -254,6 +255,8 @@ impl Migration {
         // fails if it no longer can for that reason.
         let mut state = self.staging.clone();
         let mut report = if !self.was_sole_member {
+            // The other voters may have left since the start.
+            refuse_last_voter(old, &status).await?;
             without_data(MigrationOutcome::NotSoleMember)
         } else if !is_sole_member(&status) {
             let message =
@@ -464,14 +467,17 @@ async fn leave(bot: &Bot) {
     // Subscribe before the request, so that the removal cannot be missed.
     let mut events = bot.events();
     let left = async {
-        if bot.leave().await.ok()?.pending.is_none() {
-            return Some(());
-        }
-        loop {
-            if let Ok(Event::MemberRemoved { member, .. }) = events.next().await?
-                && member.id == bot.id()
-            {
-                return Some(());
+        let is_pending = match bot.leave().await {
+            Ok(receipt) => receipt.pending.is_some(),
+            // The owner may have asked for a departure already.
+            Err(_) => bot
+                .health()
+                .await
+                .is_ok_and(|it| it.pending_submissions > 0),
+        };
+        while is_pending && let Some(event) = events.next().await {
+            if matches!(event, Ok(Event::MemberRemoved { member, .. }) if member.id == bot.id()) {
+                break;
             }
         }
     };

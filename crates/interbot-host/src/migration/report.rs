@@ -84,7 +84,10 @@ impl fmt::Display for MigrationReport {
         }
 
         if self.is_still_member {
-            f.write_str("\nThe old community still lists this bot. Ask its members to remove it.")?;
+            f.write_str(
+                "\nThe old community still lists this bot. Ask its members to remove it, ",
+            )?;
+            f.write_str("after `interbot recover` if they have no quorum without it.")?;
         }
 
         if let Some(path) = &self.previous_state {

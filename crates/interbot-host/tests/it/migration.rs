@@ -219,6 +219,46 @@ async fn only_listener_leaves_when_it_moves() {
 }
 
 #[tokio::test]
+async fn bot_that_becomes_the_only_voter_while_it_applies_stays() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    let friend = dirs.create("friend").await;
+    let invitation = invite_learner(&friend).await;
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity).await;
+    bob.resign().await.unwrap();
+
+    let error = migration.unwrap().finish().await.unwrap_err();
+    assert!(error.message.contains("the only voter"), "{error}");
+}
+
+#[tokio::test]
+async fn move_waits_for_a_departure_that_is_already_pending() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    let friend = dirs.create("friend").await;
+    let invitation = invite_learner(&friend).await;
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
+        .await
+        .unwrap();
+    migration.admitted(|_| {}).await.unwrap();
+
+    ann.leave().detach();
+    assert!(!migration.finish().await.unwrap().is_still_member);
+    assert_eq!(bob.status().await.unwrap().members, 1);
+}
+
+#[tokio::test]
+async fn bot_without_a_quorum_moves_and_reports_that_it_is_still_listed() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    let friend = dirs.create("friend").await;
+    bob.stop().await.unwrap();
+
+    let report = migrate(&dirs, "ann", &ann, &invite_learner(&friend).await).await;
+    assert!(report.to_string().contains("still lists this bot"));
+}
+
+#[tokio::test]
 async fn bot_that_gains_a_fellow_member_while_it_applies_stays() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);

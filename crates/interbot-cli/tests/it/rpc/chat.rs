@@ -152,7 +152,7 @@ fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
     session.ask("learn Tea = hot");
     session.ask("ban add troll permanent spam");
     session.ask(&format!("join {}", bot.run("invite").trim()));
-    session.wait_for_notice("stays where it was");
+    session.wait_for_notice("has not moved");
 
     session.ask(&format!(
         "join {}",
