@@ -775,6 +775,22 @@ fn each_refusal_names_its_reason() {
         refused(Refusal::TooManyRevisions)
     );
 
+    let removal = |cutoff| Change::Remove {
+        key: id(2),
+        cutoff: UnixMillis(cutoff),
+    };
+    assert!(ann.propose(NOW, removal(1), "").is_ok());
+    assert_eq!(
+        ann.propose(NOW, removal(2), ""),
+        refused(Refusal::NoFreeSlot)
+    );
+    let mut rules = Rules::default();
+    rules.protocol_version = 0;
+    assert_eq!(
+        bob.propose(NOW, Change::Amend(rules), ""),
+        refused(Refusal::Inapplicable)
+    );
+
     assert!(ann.withdraw(NOW, open).is_ok());
     exchange_until(&mut bots, 10, |_, _| false);
     assert_eq!(
@@ -789,6 +805,7 @@ fn each_refusal_names_its_reason() {
         ann.leave(NOW, Departure::Resign),
         refused(Refusal::NotAVoter)
     );
+    assert_eq!(ann.vote(NOW, open, Choice::No), refused(Refusal::NotAVoter));
     assert_eq!(bob.leave(NOW, Departure::Exit), refused(Refusal::LastVoter));
     assert_eq!(
         bob.propose(NOW, removal_of_bob(), ""),
