@@ -218,8 +218,8 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::Refused`] if no voter would remain, or this bot has nothing to give
-    /// up.
+    /// Returns [`UsageError::Refused`] if no voter would remain, this bot has nothing to give up,
+    /// or its resignation or exit is already pending.
     pub fn leave(&mut self, now: Now, departure: Departure) -> Result<SubmissionId, UsageError> {
         self.submit(now, |machine, now| machine.leave(now, departure))
     }

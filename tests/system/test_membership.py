@@ -340,3 +340,15 @@ def test_last_listener_is_warned_before_it_leaves(testbed):
 
     elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]
     assert warning in execute(ann.name, f"migrate {elsewhere}").stderr
+
+
+def test_stop_cancels_a_move_that_waits_for_its_departure(testbed):
+    ann, bob = community(testbed, 2)
+    elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]
+    bob.stop()
+    until(lambda: not ann.health()["can_decide"])
+    assert "Too few voters" in execute(ann.name, f"migrate {elsewhere}").stderr
+
+    until(lambda: ann.health()["pending_submissions"])
+    ann.stop()
+    assert bob.id in ann.restart().members()

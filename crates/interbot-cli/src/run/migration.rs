@@ -221,12 +221,16 @@ impl Applications {
     }
 
     /// Stops the bot, moves it, and reports the outcome. The bot can then start in either case.
-    pub(super) async fn finish(&self, migration: Migration, log: &Log) {
-        match migration.finish().await {
+    ///
+    /// Returns `true` if its owner has cancelled the move by stopping it.
+    pub(super) async fn finish(&self, migration: Migration, log: &Log) -> bool {
+        let result = migration.finish().await;
+        match &result {
             // The outcome follows after the restart.
             Ok(report) if report.outcome == MigrationOutcome::Reapplying => {}
             Ok(report) => self.migrator.conclude(&report.to_string(), log),
-            Err(error) => self.migrator.conclude(&migration_failure(&error), log),
+            Err(error) => self.migrator.conclude(&migration_failure(error), log),
         }
+        result.is_err_and(|error| error.kind == ErrorKind::Stopped)
     }
 }

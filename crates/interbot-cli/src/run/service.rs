@@ -183,11 +183,15 @@ impl Service {
 
         // Another community has admitted the bot. Move it, and start it again.
         let finish = async {
-            self.applications.finish(migration, &self.log).await;
+            let is_cancelled = self.applications.finish(migration, &self.log).await;
             // `finish` stops the bot unless it fails early. The server ends only after that stop.
             let _ = bot.stop().await;
+            is_cancelled
         };
-        let _ = tokio::join!(finish, server);
+        let (is_cancelled, outcome) = tokio::join!(finish, server);
+        if is_cancelled {
+            return outcome.map(|()| None);
+        }
 
         if self.is_rpc {
             // The parent has been told that the bot stopped, and has to register everything again.

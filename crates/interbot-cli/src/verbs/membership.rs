@@ -536,7 +536,15 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     let parsed = interbot_host::parse_invitation(&invitation)?;
     let status = session.request(api::GetStatus::new()).await?;
     output.note(interbot_chat::migration_notice(&status, &parsed));
-    warn_if_last_listener(session).await?;
+    if parsed.community().to_string() != status.community && status.members > 1 {
+        warn_if_last_listener(session).await?;
+        if views::is_voter(&status) && !session.request(api::GetHealth::new()).await?.can_decide {
+            output.warning(
+                "Too few voters are reachable to confirm that this bot leaves. If that lasts, it \
+                 moves anyway, and they may need `interbot recover`.",
+            );
+        }
+    }
 
     let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, io};
 
-use interbot::api::{Error, ErrorKind, Event, JoinPhase, MemberStatus, Status, SyncPhase};
+use interbot::api::{Error, ErrorKind, JoinPhase, MemberStatus, Status, SyncPhase};
 use interbot::client::Bot;
 use tokio::time::Instant;
 
@@ -166,7 +166,8 @@ impl Migration {
     /// Waits until the bot is [admitted](Self::admitted), stops it, and switches the data directory
     /// to the new community. Afterwards, start the bot again, also after an error.
     ///
-    /// The bot must still be running, or it cannot leave its old community.
+    /// A bot with fellow members must keep running until it has left them, which is given 20 s.
+    /// Otherwise this fails with [`ErrorKind::Stopped`].
     ///
     /// The old state is kept in the data directory. If the old community has other members, the bot
     /// leaves it. A sole member copies the data, all of which counts against its quota:
@@ -195,6 +196,12 @@ impl Migration {
         // It has no data to copy, so only a crash or a disk error can prevent the move once it has left.
         if self.applicant.is_some() && !self.was_sole_member {
             leave(&self.current).await;
+
+            // An owner who has stopped the bot meanwhile has cancelled the move.
+            if let Err(stopped) = self.current.status().await {
+                self.cancel().await;
+                return Err(stopped);
+            }
         }
 
         // Stop the program's bot, and reopen its state in a node that only this function can reach.
@@ -464,22 +471,16 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Leaves the community of `bot`, and waits a while for its members to confirm that.
 async fn leave(bot: &Bot) {
-    // Subscribe before the request, so that the removal cannot be missed.
-    let mut events = bot.events();
     let left = async {
-        let is_pending = match bot.leave().await {
-            Ok(receipt) => receipt.pending.is_some(),
-            // The owner may have asked for a departure already.
-            Err(_) => bot
-                .health()
-                .await
-                .is_ok_and(|it| it.pending_submissions > 0),
-        };
-        while is_pending && let Some(event) = events.next().await {
-            if matches!(event, Ok(Event::MemberRemoved { member, .. }) if member.id == bot.id()) {
+        while bot.status().await?.is_member {
+            // The request is refused while an exit or a resignation is pending, so it is repeated.
+            let is_busy = bot.health().await?.pending_submissions > 0;
+            if bot.leave().await.is_err() && !is_busy {
                 break;
             }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
+        Ok::<_, Error>(())
     };
     let _ = bot.timeout(LEAVE_TIMEOUT, left).await;
 }

@@ -232,7 +232,7 @@ async fn bot_that_becomes_the_only_voter_while_it_applies_stays() {
 }
 
 #[tokio::test]
-async fn move_waits_for_a_departure_that_is_already_pending() {
+async fn bot_whose_resignation_is_pending_still_leaves_when_it_moves() {
     let dirs = Dirs::new();
     let [ann, bob] = dirs.pair().await;
     let friend = dirs.create("friend").await;
@@ -242,7 +242,7 @@ async fn move_waits_for_a_departure_that_is_already_pending() {
         .unwrap();
     migration.admitted(|_| {}).await.unwrap();
 
-    ann.leave().detach();
+    ann.resign().detach();
     assert!(!migration.finish().await.unwrap().is_still_member);
     assert_eq!(bob.status().await.unwrap().members, 1);
 }
