@@ -180,6 +180,21 @@ def test_bot_that_has_just_sent_modes_doubles_no_answer(server):
     assert server.ann.answers("!busy") == ["done"]
 
 
+def test_progress_note_before_a_long_wait_in_the_event_loop_is_given_once(server):
+    """The wait is longer than those for a hung program and for another bot's queue."""
+    script = """
+        bind pub - !fetch fetch
+        proc fetch {nick uhost handle channel text} {
+            putserv "PRIVMSG $channel :one moment"
+            after 25000 {set has_timed_out 1}
+            vwait has_timed_out
+            putserv "PRIVMSG $channel :no response"
+        }
+    """
+    start_twins(server, "eggdrop", code=script)
+    assert server.ann.answers("!fetch") == ["one moment", "no response"]
+
+
 def test_flood_of_commands_delays_no_kick(server):
     ann = server.ann
     script = """
