@@ -146,10 +146,10 @@ class Questions:
         return max(found[0][1] if found else now - at for found, at in pairs)
 
 
-def calculate(user, numbers, interval, quiet_period, begin=None, end=None, may_lose=0):
+def calculate(user, numbers, interval, quiet_period, begin=None, end=None, may_lose=lambda: 0):
     """Asks for each number, and returns for each the senders and delays of its answers.
 
-    A fault can `begin` halfway, and `end` when at most `may_lose` questions have no answer.
+    A fault can `begin` halfway, and `end` when at most `may_lose()` questions have no answer.
     """
     questions = Questions(user)
     for index, number in enumerate(numbers):
@@ -158,8 +158,8 @@ def calculate(user, numbers, interval, quiet_period, begin=None, end=None, may_l
             begin()
         time.sleep(interval)
 
-    until(lambda: questions.unanswered() <= may_lose)
-    if may_lose:
+    until(lambda: questions.unanswered() <= may_lose())
+    if questions.unanswered():
         time.sleep(quiet_period)
     during_fault = questions.answers()
 

@@ -58,10 +58,21 @@ def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kin
         os.kill(testbed.program_pid("one"), number)
         process.send_signal(number)
 
-    def drop_irc_packets(*port_fields):
+    def irc_socket():
+        """Returns the bot's port, and the number of bytes that the server has not acknowledged."""
         sockets = subprocess.check_output(["ss", "-Htnp", "dport", str(server.port)], text=True)
         [row] = [row for row in sockets.splitlines() if f"pid={process.pid}," in row]
-        port = row.split()[3].rpartition(":")[2]
+        _, _, unacknowledged, address, *_ = row.split()
+        return address.rpartition(":")[2], int(unacknowledged)
+
+    def count_answers_in_connection():
+        """Their number depends on how long TCP still delivers questions. All have one length."""
+        answer = ann.find(command="PRIVMSG", target=CHANNEL)[-1]
+        _, unacknowledged = irc_socket()
+        return unacknowledged // len(f"PRIVMSG {CHANNEL} :{answer.text}\r\n")
+
+    def drop_irc_packets(*port_fields):
+        port, _ = irc_socket()
         drops = "".join(f"tcp {field} {port} drop; " for field in port_fields)
         rule = f"type filter hook input priority 0; {drops}"
         subprocess.run(["nft", f"table inet fault {{ chain input {{ {rule} }}; }}"], check=True)
@@ -94,8 +105,7 @@ def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kin
         numbers = range(10 * index, 10 * index + 10)
         # One eggdrop alone may send a line every two seconds.
         interval = 2.1 if kind == "eggdrop" else 1.5
-        # The answer in flight is lost. If only sending fails, TCP still delivers one more question.
-        may_lose = {"disconnected": 1, "unable to send": 2}.get(name, 0)
+        may_lose = count_answers_in_connection if end is restore_irc_packets else lambda: 0
         answers = calculate(ann, numbers, interval, QUIET_PERIOD, begin, end, may_lose)
         report(f"{kind} {name}, {fakelag=}", answers)
 
