@@ -12,7 +12,7 @@ from testbed import until
 
 from .deployment import QUIET_PERIOD
 from .existing import start, start_twins
-from .irc import CHANNEL, PartyLine
+from .irc import CHANNEL, InspIrcd, PartyLine
 from .test_bans import Voters, start_as_operator
 
 pytestmark = pytest.mark.integrations
@@ -141,6 +141,27 @@ def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
     # The first line can leave before the others are released.
     assert lines.index("quick") <= 1
     assert [line for line in lines if line != "quick"] == [f"help {number}" for number in range(7)]
+
+
+def test_answer_overtakes_a_long_help_text(testbed):
+    server = InspIrcd(testbed)
+    ann, joe = server.ann, server.user("joe")
+    script = """
+        bind pub - !help help
+        proc help {nick args} {
+            for {set n 0} {$n < 25} {incr n} { puthelp "NOTICE $nick :help $n" }
+        }
+        bind pub - !ping ping
+        proc ping {nick uhost handle channel text} { putserv "PRIVMSG $channel :pong" }
+    """
+    start(server, "eggdrop", "egg", once=True, code=script)
+    server.await_bots("egg")
+    joe.expect(joe.say(CHANNEL, "!help"), "help 1")
+
+    asked_at = time.monotonic()
+    answer = ann.expect(ann.say(CHANNEL, "!ping"), "pong")
+    print(f"figure: an answer behind 25 lines of help: {answer.time - asked_at:.1f} s")
+    assert not joe.find(contains="help 20")
 
 
 def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
