@@ -5,7 +5,7 @@
 
 use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::format::Row;
 use crate::error::{Result, invalid};
@@ -14,6 +14,7 @@ use crate::verbs::Kind;
 
 /// The characters with which a formula can start, in ASCII and in full width.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+const CELL_ENDS: [char; 3] = [',', '\r', '\n'];
 
 #[derive(Deserialize, Serialize)]
 struct CsvRow {
@@ -29,7 +30,22 @@ struct CsvRow {
     written_at: Option<u64>,
     #[serde(default, deserialize_with = "csv::invalid_option")]
     author: Option<BotId>,
-    own: Option<bool>,
+    #[serde(default, deserialize_with = "flag")]
+    own: bool,
+}
+
+/// Reads a cell that is `true`, `false` or empty.
+fn flag<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<bool, D::Error> {
+    let Some(cell) = Option::<String>::deserialize(from)? else {
+        return Ok(false);
+    };
+    parse_bool(&cell)
+        .ok_or_else(|| de::Error::invalid_value(de::Unexpected::Str(&cell), &"`true` or `false`"))
+}
+
+/// Ignores the case, because a spreadsheet saves `true` as `TRUE`.
+fn parse_bool(cell: &str) -> Option<bool> {
+    cell.to_ascii_lowercase().parse().ok()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
@@ -40,6 +56,8 @@ enum CellType {
 }
 
 pub(super) fn read(text: &str) -> Result<Vec<Row>> {
+    check_quotes(text)?;
+
     let mut reader = csv::Reader::from_reader(text.as_bytes());
     reader
         .deserialize()
@@ -51,6 +69,42 @@ pub(super) fn read(text: &str) -> Result<Vec<Row>> {
         .collect()
 }
 
+/// Checks that each cell that starts with a quotation mark also ends with one, as in RFC 4180.
+///
+/// The `csv` crate accepts any input. It would take the following rows for a part of the cell, up to
+/// the next quotation mark or the end of the file.
+fn check_quotes(text: &str) -> Result<()> {
+    let mut rest = text;
+    loop {
+        if let Some(content) = rest.strip_prefix('"') {
+            let start = text.len() - rest.len();
+            rest = skip_quoted_cell(content).ok_or_else(|| {
+                let line = text[..start].matches('\n').count() + 1;
+                invalid(format_args!(
+                    "line {line}: a cell starts with a quotation mark, but does not end with one"
+                ))
+            })?;
+        }
+
+        match rest.split_once(CELL_ENDS) {
+            Some((_, next_cell)) => rest = next_cell,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Returns the text after the closing quotation mark, or `None` unless such a mark ends the cell.
+fn skip_quoted_cell(mut content: &str) -> Option<&str> {
+    loop {
+        let (_, rest) = content.split_once('"')?;
+        match rest.strip_prefix('"') {
+            // Two marks stand for one within the cell.
+            Some(more) => content = more,
+            None => return (rest.is_empty() || rest.starts_with(CELL_ENDS)).then_some(rest),
+        }
+    }
+}
+
 fn read_row(row: CsvRow) -> Result<Row> {
     Ok(Row {
         key: read_cell(&row.key, row.key_type)?.decode()?,
@@ -59,13 +113,16 @@ fn read_row(row: CsvRow) -> Result<Row> {
         expires_at: row.expires_at.map(UnixMillis),
         written_at: row.written_at.map(UnixMillis),
         author: row.author,
-        own: row.own.unwrap_or(false),
+        own: row.own,
     })
 }
 
 fn read_cell(cell: &str, cell_type: Option<CellType>) -> Result<Json> {
     match cell_type {
-        Some(CellType::Json) => Json::parse(cell),
+        Some(CellType::Json) => match parse_bool(cell) {
+            Some(value) => Json::encode(&value),
+            None => Json::parse(cell),
+        },
         Some(CellType::String) | None => Json::encode(cell),
     }
 }
@@ -84,7 +141,7 @@ pub(super) fn write(rows: &[Row]) -> Result<String> {
             expires_at: row.expires_at.map(|at| at.0),
             written_at: row.written_at.map(|at| at.0),
             author: row.author,
-            own: Some(row.own),
+            own: row.own,
         };
         writer.serialize(row).map_err(invalid)?;
     }

@@ -272,6 +272,25 @@ mod tests {
     }
 
     #[test]
+    fn csv_that_a_spreadsheet_has_saved_is_read() {
+        let exported = "key,value,type,own\na,false,json,true\nb,TRUE,string,false\nc,5\",,\n";
+        let saved = "\"key\",value,type,\"own\"\r\na,FALSE,json,TRUE\r\nb,TRUE,string,FALSE\r\n\
+                     c,\"5\"\"\",,\"\"";
+        let rows = Format::Csv.read(saved).unwrap();
+        assert_eq!(rows, Format::Csv.read(exported).unwrap());
+        assert_eq!(rows[1].value, Json::from_raw(r#""TRUE""#));
+    }
+
+    #[test]
+    fn unclosed_quote_in_csv_is_an_error_that_names_its_line() {
+        for rest in ["", "\"\"", "\nc,3\n", "\nc,3\nd,\"4\"\ne,5\n", "\nc,\"\"\n"] {
+            let text = format!("key,value\na,\"two\nlines\"\nb,\"open{rest}");
+            let message = Format::Csv.read(&text).unwrap_err().message;
+            assert!(message.starts_with("line 4: "), "{text:?}: {message}");
+        }
+    }
+
+    #[test]
     fn malformed_file_error_names_the_line() {
         for (format, text) in [
             (Format::Json, "{\n\"a\": \"\\ud83d\"}"),
@@ -281,6 +300,7 @@ mod tests {
                 "{\"key\": \"a\", \"value\": 1}\n{\"key\": \"b\"}",
             ),
             (Format::Csv, "key,value\nb,2,3"),
+            (Format::Csv, "key,value,own\nb,2,perhaps"),
         ] {
             let message = format.read(text).unwrap_err().message;
             assert!(
