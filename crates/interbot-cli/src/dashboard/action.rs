@@ -8,8 +8,8 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Table, escape, escape_json, is_unsafe, time, views};
-use crate::verbs::{apply_rules, parse_cutoff};
+use crate::output::{Table, escape, escape_json, is_unsafe, now, time, views};
+use crate::verbs::{Kind, apply_rules, parse_cutoff};
 
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;
@@ -229,6 +229,7 @@ impl Action {
                     false => Json::encode(&text)?,
                 };
                 let message = format!("Saved {key}.");
+                let (key, value) = stored_entry(&namespace, kind, &key, &value)?;
                 let request = api::Put::new(namespace, key, value)
                     .with_kind(kind)
                     .with_expires_at(expires_at);
@@ -251,6 +252,8 @@ impl Action {
                 key,
                 amount,
             } => {
+                let value = Json::encode(&amount)?;
+                let (key, _) = stored_entry(&namespace, MergeKind::Counter, &key, &value)?;
                 let request = api::Increment::new(namespace, key.clone(), amount);
                 let total = client.request(request).await?;
                 confirmation(&format!("{key} is now {total}."))
@@ -265,6 +268,24 @@ impl Action {
             Self::Invite { role } => invite(client, role).await?,
         })
     }
+}
+
+/// Returns the key and value to write. As in an import, the chat layer normalises the entries of its
+/// own namespaces, and refuses those that its commands would not find.
+fn stored_entry(
+    namespace: &str,
+    kind: MergeKind,
+    key: &str,
+    value: &Json,
+) -> Result<(String, Json)> {
+    if let Some(expected) = interbot_chat::import::kind(namespace).and_then(Kind::of)
+        && Kind::of(kind) != Some(expected)
+    {
+        return Err(invalid(format_args!(
+            "the chat commands read only the kind {expected} of `{namespace}`"
+        )));
+    }
+    interbot_chat::import::entry(namespace, key, value, now())
 }
 
 /// Reads one page of a namespace. Counters have a request and a table of their own.

@@ -68,6 +68,34 @@ fn read_only_dashboard_browses_but_changes_nothing() {
 }
 
 #[test]
+fn entry_for_the_chat_is_normalised_or_refused() {
+    let bot = TestBot::create("ann");
+    let (_web, address, token) = serve(&bot, "");
+    let put = |namespace: &str, text: &str, is_json: bool| {
+        json!({
+            "type": "put", "namespace": namespace, "kind": "last_writer_wins",
+            "key": "Tea", "text": text, "is_json": is_json,
+        })
+    };
+    let fact = json!(interbot_chat::Fact::new("Tea", "hot", "ann")).to_string();
+    let facts = json!({ "type": "browse", "namespace": "chat-facts", "kind": "last_writer_wins", "prefix": "" });
+    let karma =
+        json!({ "type": "increment", "namespace": "chat-karma", "key": "Tea", "amount": 2 });
+
+    for (action, expected) in [
+        (put("notes", "hot", false), "Saved Tea."),
+        (put("chat-facts", "hot", false), "not an exported factoid"),
+        (put("chat-facts", &fact, true), "Saved Tea."),
+        (facts, r#""keys":["tea"]"#),
+        (put("chat-karma", "2", true), "only the kind counter"),
+        (karma, "tea is now 2."),
+    ] {
+        let (_, response) = http(&address, "POST /action", &token, &action.to_string());
+        assert!(response.contains(expected), "{action}: {response}");
+    }
+}
+
+#[test]
 fn unauthenticated_connections_do_not_lock_the_owner_out() {
     use std::io::{BufRead, BufReader, Write};
 
