@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import queue
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import CancelledError
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
 from . import _fork, errors
@@ -19,30 +21,55 @@ T = TypeVar("T")
 _background: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
 
 
-def run(function: Callable[[], Awaitable[T]]) -> T:
-    """Calls `function` on the background thread, and waits for what it returns."""
+def _background_thread() -> tuple[asyncio.AbstractEventLoop, threading.Thread]:
     global _background
+    # A thread does not survive a fork.
+    if _background and _background[1].is_alive():
+        return _background
+
     # This lock is free after a fork, and is reentrant, which a signal handler needs.
     with _fork.lock:
-        # A thread does not survive a fork.
         if _background is None or not _background[1].is_alive():
             loop = asyncio.new_event_loop()
-            _background = loop, threading.Thread(target=loop.run_forever, daemon=True)
-            _background[1].name = "interbot"
-            _background[1].start()
-        loop, thread = _background
+            thread = threading.Thread(target=loop.run_forever, name="interbot", daemon=True)
+            thread.start()
+            _background = loop, thread
+        return _background
+
+
+def run(function: Callable[[], Awaitable[T]]) -> T:
+    """Calls `function` on the background thread, and waits for what it returns.
+
+    A signal handler can interrupt this anywhere, and make a request of its own. So it must hold no
+    lock that the background thread needs, as each method of a `concurrent.futures.Future` does.
+    """
+    loop, thread = _background_thread()
     if threading.current_thread() is thread:
         raise RuntimeError("a blocking method was called on the package's own thread")
+
+    task: asyncio.Task[T] | None = None
+    finished = queue.SimpleQueue[asyncio.Task[T]]()
 
     async def main() -> T:
         return await function()
 
-    future = asyncio.run_coroutine_threadsafe(main(), loop)
+    def start() -> None:
+        nonlocal task
+        task = loop.create_task(main())
+        task.add_done_callback(finished.put)
+
     try:
-        return future.result()
-    finally:
+        loop.call_soon_threadsafe(start)
+        outcome = finished.get()
+    except BaseException:
         # Cancels the request after a KeyboardInterrupt.
-        future.cancel()
+        loop.call_soon_threadsafe(lambda: task and task.cancel())
+        raise
+
+    if outcome.cancelled():
+        # Unlike asyncio's error of that name, this is an `Exception`.
+        raise CancelledError
+    return outcome.result()
 
 
 def call(function: Callable[[], T]) -> T:

@@ -161,6 +161,33 @@ class Application(unittest.TestCase):
         self.assertEqual(application.wait(DEADLINE), 0)
         self.assertEqual(self.open().counter("saved").get("times"), 20)
 
+    def test_signal_handler_can_make_a_request_at_any_point_of_another(self) -> None:
+        application = self.start("""
+            bot = interbot.blocking.open("state")
+            # The handler's request outlasts the one that it interrupts.
+            signal.signal(signal.SIGUSR1, lambda *_: bot.api.sleep(duration_ms=20))
+
+            def is_interrupted_at(step):
+                steps = []
+
+                def trace(*_):
+                    steps.append(None)
+                    if len(steps) == step:
+                        signal.raise_signal(signal.SIGUSR1)
+                    return trace
+
+                sys.settrace(trace)
+                bot.api.sleep(duration_ms=10)
+                sys.settrace(None)
+                return len(steps) >= step
+
+            step = 1
+            while is_interrupted_at(step):
+                step += 1
+            print(step)
+        """)
+        self.assertGreater(int(self.read(application)), 10)
+
     def test_restarted_application_waits_for_the_bot_of_its_previous_run(self) -> None:
         application = self.start("""
             async def main():
