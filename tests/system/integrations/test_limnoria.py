@@ -118,7 +118,7 @@ def test_taken_port_is_reported_and_reload_recovers(testbed, server):
         taken = f"127.0.0.1:{other.getsockname()[1]}"
         server.limnoria("lim", more={"plugins.Interbot.listen": taken})
         ann.expect(nick="lim", command="JOIN")
-        assert "restart the bot" in ann.ask("lim", "interbot status", taken)
+        assert "keeps trying" in ann.ask("lim", "interbot status", taken)
     ann.ask("lim", f"config plugins.Interbot.listen {testbed.address('lim')}", "succeeded")
     for number in range(2):
         ann.ask("lim", "reload Interbot", "succeeded")

@@ -1,13 +1,16 @@
 """Connects a threaded IRC framework to the chat layer, without making it wait for the program."""
 
 import abc
+import asyncio
 import contextlib
 import itertools
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import interbot
+from interbot import _threads
 from interbot.types import ChatOutput
 
 # The name of a network whose server does not announce one. All integrations use the same.
@@ -18,6 +21,11 @@ CALLER_PREFIX, CALLER_HOST = "interbot-call-", "interbot.invalid"
 REFUSALS = ("403", "404", "442", "477", "489")
 # The program counts as hung if it has no event for this many seconds while output is held back.
 MAX_SILENCE = 10
+# The seconds before a failed program is started again. They double with each failure.
+MIN_RESTART_DELAY = 1
+MAX_RESTART_DELAY = 60
+# A program that fails after this many seconds has a new problem, of which the owner is told again.
+RECOVERED_AFTER = 600
 
 # Shared by all sessions, because a plugin can answer a message on another network.
 _numbers = itertools.count(1)
@@ -35,28 +43,43 @@ class Wrappers(contextlib.ExitStack):
 
 
 class Program:
-    """Runs the `interbot` program. Requests go through one thread, which keeps their order.
+    """Keeps the `interbot` program running. Requests go through one thread, to keep their order.
+
+    A `Bot` restarts a program that dies, but gives up after eight attempts, and does not repeat the
+    first start. In both cases this opens another, until it is closed.
 
     Attributes:
-        bot: An `interbot.blocking.Bot`, or `None` unless the program has started.
+        bot: The latest `interbot.blocking.Bot`, or `None` until the program has started.
         problem: What to tell the owner while no session is open.
     """
 
     def __init__(self, log, data_dir, **options):
-        self.log, self.bot, self.problem = log, None, "it is still starting"
+        self.log = log
+        self.bot = None
+        self.problem = "it is still starting"
+        self._has_failed = False
+        self._is_owner_told = False
+        self._is_closed = False
+        self._changed = threading.Condition()
         self._worker = ThreadPoolExecutor(1, "interbot")
-        self.submit(self._start, data_dir, options)
 
-    def _start(self, data_dir, options):
-        try:
-            self.bot = interbot.blocking.open(data_dir, wait=False, **options)
-            self.problem = "it is restarting, or does not respond"
-        except interbot.Error as error:
-            self.fail(error)
+        # Unlike a thread, a task can be cancelled while the program waits for its port.
+        supervise = self._supervise(data_dir, options)
+        self._supervisor = _threads.call(lambda: asyncio.create_task(supervise))
 
-    def fail(self, error):
-        self.problem = f"{error}. Correct that, and restart the bot"
-        self.log.error("interbot is not running: %s", self.problem)
+    def await_new_bot(self, previous, timeout):
+        """Returns `bot` when it is no longer `previous`, or `None` after `timeout` seconds."""
+        with self._changed:
+            is_new = self._changed.wait_for(lambda: self.bot is not previous, timeout)
+            return self.bot if is_new else None
+
+    def take_notice(self):
+        """Returns a text for the owner if the program has failed, but only once."""
+        with self._changed:
+            if not self._has_failed or self._is_owner_told:
+                return None
+            self._is_owner_told = True
+            return f"interbot is not running, so answers can be doubled: {self.problem}."
 
     def submit(self, function, *arguments):
         """Returns a future of the result, which is `None` after a failure. That is logged."""
@@ -72,11 +95,59 @@ class Program:
         return self._worker.submit(run)
 
     def close(self):
-        if self.bot:
-            # The worker may be waiting for a program that hangs, which this kills.
-            threading.Thread(target=self.bot.close).start()
-        else:
-            self.submit(lambda: self.bot and self.bot.close())
+        """Stops the program in the background, and kills it if it hangs."""
+        threading.Thread(target=_threads.run, args=[self._stop]).start()
+
+    async def _stop(self):
+        self._is_closed = True
+        self._supervisor.cancel()
+        await asyncio.wait([self._supervisor])
+
+    async def _supervise(self, data_dir, options):
+        delay = MIN_RESTART_DELAY
+        while True:
+            started_at = time.monotonic()
+            failure = await self._run(data_dir, options)
+            if failure is None or self._is_closed:
+                self.problem = "it was stopped. Reload the plugin to start it"
+                return
+
+            if time.monotonic() - started_at > RECOVERED_AFTER:
+                delay = MIN_RESTART_DELAY
+                self._is_owner_told = False
+            self._note_failure(failure)
+
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, MAX_RESTART_DELAY)
+
+    async def _run(self, data_dir, options):
+        """Opens a bot, and returns the error that ends it, or `None` if it stops in order."""
+        # An owner who moves the directory away to restore it must not find a new community there.
+        may_create = self.bot is None
+        try:
+            async with interbot.open(data_dir, create=may_create, wait=False, **options) as bot:
+                self._note_start(bot)
+                await bot.wait_closed()
+        except interbot.Error as error:
+            return error
+        return None
+
+    def _note_start(self, bot):
+        if self._has_failed:
+            self.log.info("interbot is running again")
+        with self._changed:
+            self.bot = interbot.blocking.Bot(bot)
+            self.problem = "it is restarting, or does not respond"
+            self._has_failed = False
+            self._changed.notify_all()
+
+    def _note_failure(self, error):
+        problem = f"{error}. The plugin keeps trying to start it"
+        if problem != self.problem:
+            self.log.error("interbot is not running: %s", problem)
+        with self._changed:
+            self.problem = problem
+            self._has_failed = True
 
 
 class Session(abc.ABC):
@@ -90,10 +161,10 @@ class Session(abc.ABC):
         self._is_closed = False
         # The framework's form of each line that awaits its verdict, by id.
         self._held = {}
-        self._events = program.submit(
-            lambda: program.bot and program.bot.api.chat_open(config=config)
-        )
-        threading.Thread(target=self._read_events, name="interbot events", daemon=True).start()
+        self._latest_config = config
+        # The subscription to the session's events. Only the program's worker uses this.
+        self._events = None
+        threading.Thread(target=self._follow_program, name="interbot events", daemon=True).start()
 
     @abc.abstractmethod
     def send(self, line, receipt):
@@ -109,9 +180,10 @@ class Session(abc.ABC):
     def close(self):
         self._is_closed = True
         self._send_held()
-        self.program.submit(lambda: self._events.result() and self._events.result().close())
+        self.program.submit(lambda: self._events and self._events.close())
 
     def configure(self, config):
+        self._latest_config = config
         if self.is_open:
             self.program.submit(lambda: self.program.bot.api.chat_configure(config=config))
 
@@ -203,9 +275,24 @@ class Session(abc.ABC):
         for output in list(self._held):
             self._decide(output, True)
 
-    def _read_events(self):
-        events, silence = self._events.result(), 0
-        while events and not self._is_closed:
+    def _follow_program(self):
+        """Opens the session at each bot that the program has, until it is closed."""
+        previous = None
+        while not self._is_closed:
+            if bot := self.program.await_new_bot(previous, timeout=1):
+                previous = bot
+                if events := self.program.submit(self._open, bot).result():
+                    self._read_events(events)
+
+    def _open(self, bot):
+        if self._is_closed:
+            return None
+        self._events = bot.api.chat_open(config=self._latest_config)
+        return self._events
+
+    def _read_events(self, events):
+        silence = 0
+        while not self._is_closed:
             try:
                 event, silence = events.get(timeout=1), 0
                 if event is None or self._is_closed:
@@ -217,7 +304,7 @@ class Session(abc.ABC):
                 if silence >= MAX_SILENCE:
                     self._send_held()
             except interbot.Error as error:
-                self.program.fail(error)
+                self.program.log.warning("interbot: the chat session has ended: %s", error)
                 break
             except Exception:
                 self.program.log.exception("interbot: cannot carry out an event")
