@@ -1,6 +1,7 @@
 """Bots with their own plugins, and with the shared factoids, karma and bans left off."""
 
 import http.server
+import random
 import statistics
 import textwrap
 import threading
@@ -22,13 +23,13 @@ EGGDROP_SCRIPT = r"""
     }
 """
 LIMNORIA_PLUGIN = """
-import random, time
+import time, urllib.request
 from supybot import callbacks, commands, ircmsgs, world
 class Own(callbacks.Plugin):
 {}
 Class = Own
 """
-SOPEL_IMPORTS = "import random, time\nfrom sopel import plugin\n"
+SOPEL_IMPORTS = "import time, urllib.request\nfrom sopel import plugin\n"
 
 
 def start(
@@ -97,15 +98,22 @@ def start_twins(server, kind, **options):
 
 
 def serve_site(testbed, items=()):
-    """Returns the URL of a site that has a page at `/page`, and a feed of `items` at `/feed`."""
+    """Returns the URL of a site that has a page at `/page`, and a feed of `items` at `/feed`.
+
+    `/slow` takes two seconds, and is a random number.
+    """
 
     class Site(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             feed = "".join(f"<item><title>{it}</title><guid>{it}</guid></item>" for it in items)
             feed = f'<rss version="2.0"><channel>{feed}</channel></rss>'
             page = "<html><head><title>All about tea</title></head></html>"
+            if self.path == "/slow":
+                time.sleep(2)
+                page = str(random.randrange(10**9))
             self.send_response(200)
             self.send_header("Content-Type", "text/xml" if "feed" in self.path else "text/html")
+            self.send_header("Connection", "close")
             self.end_headers()
             self.wfile.write((feed if "feed" in self.path else page).encode())
 

@@ -34,29 +34,6 @@ RELAY = {
         }
     """,
 }
-RANDOM_TRIGGER = {
-    "limnoria": """
-        def doPrivmsg(self, irc, msg):
-            if "cat" in msg.args[1]:
-                irc.queueMsg(ircmsgs.privmsg(msg.channel, f"meow {random.random()}"))
-
-        @commands.thread
-        def dog(self, irc, msg, args):
-            irc.sendMsg(ircmsgs.privmsg(msg.channel, f"woof {random.random()}"))
-    """,
-    "sopel": """
-        @plugin.search("cat|dog")
-        def trigger(bot, trigger):
-            bot.write(["PRIVMSG", trigger.sender], f"meow or woof {random.random()}")
-    """,
-    "eggdrop": """
-        bind pubm - "% *cat*" meow
-        bind pub - !dog meow
-        proc meow {nick uhost handle channel text} {
-            putquick "PRIVMSG $channel :meow or woof [clock microseconds]"
-        }
-    """,
-}
 NOTICE_ECHO = {
     "limnoria": """
         def doNotice(self, irc, msg):
@@ -157,15 +134,6 @@ def test_relay_between_networks_and_its_standby_pass_a_line_on_once(testbed):
     since_here = here.ann.say(CHANNEL, "hello")
     assert heard(there.ann, since_there) == [(CHANNEL, "<ann> hello")]
     assert not here.ann.find(since_here, command="PRIVMSG")
-
-
-@pytest.mark.parametrize("kind", FRAMEWORKS)
-def test_random_reply_that_a_plugin_queues_itself_is_given_once(testbed, kind):
-    server = InspIrcd(testbed)
-    start_twins(server, kind, code=RANDOM_TRIGGER[kind])
-    for text, sound in [("my cat is ill", "meow"), ("!dog", "woof")]:
-        [answer] = server.ann.answers(text)
-        assert sound in answer
 
 
 def test_limnorias_that_do_not_know_a_command_yield_to_a_bot_that_does(testbed):
