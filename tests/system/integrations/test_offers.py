@@ -126,9 +126,10 @@ def test_private_line_reaches_no_member(testbed, server, kind):
 class Hostile:
     """A member beside the bot under test."""
 
-    def __init__(self, testbed):
-        self.bot, subject = testbed.community("eve", "bot")
-        subject.close()
+    def __init__(self, testbed, *others):
+        self.bot, *subjects = testbed.community("eve", "bot", *others)
+        for subject in subjects:
+            subject.close()
 
     def call(self, command, text=""):
         """Returns the lines of the result, or the error."""
@@ -311,3 +312,52 @@ def test_no_answer_commands_a_limnoria_that_trusts_the_bot(testbed, server, kind
     time.sleep(QUIET_PERIOD)
     assert not ann.find(nick="lim", command="MODE")
     assert not joe.find(command="PRIVMSG", target="joe")
+
+
+# `wait` stays in the event loop, as `http::geturl` does, for 5 seconds or until `wake` runs.
+WAITING_SCRIPT = """
+    bind pub - !wait wait
+    proc wait {nick uhost handle channel text} {
+        set ::is_waiting 1
+        set timeout [after 5000 {set ::is_waiting 0}]
+        vwait ::is_waiting
+        after cancel $timeout
+        putserv "PRIVMSG $channel :woken at [clock microseconds]"
+    }
+    set is_waiting 0
+    bind pub - !wake wake
+    proc wake {nick uhost handle channel text} {
+        putserv "PRIVMSG $channel :$::is_waiting"
+        set ::is_waiting 0
+    }
+"""
+
+
+def test_call_during_an_eggdrop_scripts_wait_doubles_no_answer(testbed, server):
+    ann, eve = server.ann, Hostile(testbed, "standby")
+    for name in "bot", "standby":
+        start(server, "eggdrop", name, once=True, offer=["wake"], code=WAITING_SCRIPT)
+    await_links(server, "bot", "standby")
+
+    since = ann.say(CHANNEL, "!wait")
+    time.sleep(1)
+    until(lambda: eve.call("wake") == "1")
+    # The standby waits until its timeout.
+    time.sleep(5 + QUIET_PERIOD)
+    assert len(ann.find(since, contains="woken")) == 1
+
+
+def test_call_during_another_calls_wait_sends_no_result_to_the_channel(testbed, server):
+    eve = Hostile(testbed)
+    in_channel = f"set interbot(offer-channel) {CHANNEL}"
+    start(server, "eggdrop", "bot", offer=["wait", "wake"], code=WAITING_SCRIPT, more=in_channel)
+    server.await_bots("bot")
+    assert eve.call("wake") == "0"
+
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(eve.call, "wait")
+        time.sleep(1)
+        until(lambda: eve.call("wake") == "1")
+    time.sleep(QUIET_PERIOD)
+    assert not server.ann.find(contains="woken")
+    assert "woken" in result.result()
