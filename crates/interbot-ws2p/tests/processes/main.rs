@@ -1,6 +1,7 @@
 //! End-to-end tests with real node processes.
 
 mod options;
+mod partial_chains;
 mod strangers;
 
 use std::io::{BufRead, BufReader};
@@ -30,6 +31,7 @@ const ISSUER: u8 = 9;
 struct NodeProcess {
     child: Child,
     lines: Receiver<Value>,
+    diagnostics: Receiver<String>,
     events: Vec<Value>,
     address: String,
     key: String,
@@ -52,6 +54,7 @@ impl NodeProcess {
             .args(extra_args);
         let mut child = command
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("failed to start the node");
         let output = child.stdout.take().expect("stdout is piped");
@@ -61,9 +64,20 @@ impl NodeProcess {
                 let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
             }
         });
+
+        let errors = child.stderr.take().expect("stderr is piped");
+        let (to, diagnostics) = channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(errors).lines().map_while(Result::ok) {
+                eprintln!("{line}");
+                let _ = to.send(line);
+            }
+        });
+
         let mut node = Self {
             child,
             lines,
+            diagnostics,
             events: Vec::new(),
             address: String::new(),
             key: String::new(),
@@ -93,6 +107,15 @@ impl NodeProcess {
                 line.unwrap_or_else(|_| panic!("timed out waiting for `{event}` with {fields:?}")),
             );
         }
+    }
+
+    /// Waits until the node prints a line with `text` on standard error.
+    fn wait_for_diagnostic(&self, text: &str) {
+        let mut lines = std::iter::from_fn(|| self.diagnostics.recv_timeout(EVENT_TIMEOUT).ok());
+        assert!(
+            lines.any(|line| line.contains(text)),
+            "no line has `{text}`"
+        );
     }
 
     fn v1(&self) -> String {
@@ -163,9 +186,14 @@ fn blockstamp(block: &Value) -> String {
 }
 
 fn test_blocks() -> Vec<Value> {
-    let mut blocks = Vec::new();
-    for _ in 0..BLOCKS {
-        blocks.push(block(ISSUER, blocks.last()));
+    extended(&[], ISSUER, BLOCKS)
+}
+
+/// Returns `blocks`, followed by `count` new ones of the key with this seed byte.
+fn extended(blocks: &[Value], seed: u8, count: u64) -> Vec<Value> {
+    let mut blocks = blocks.to_vec();
+    for _ in 0..count {
+        blocks.push(block(seed, blocks.last()));
     }
     blocks
 }

@@ -43,6 +43,10 @@ impl Chain {
         self.blocks.last_key_value().map(|(_, block)| block.stamp())
     }
 
+    pub(crate) fn oldest_number(&self) -> Option<u64> {
+        self.blocks.keys().next().copied()
+    }
+
     pub(crate) fn contains(&self, stamp: &Blockstamp) -> bool {
         self.blocks
             .get(&stamp.number)

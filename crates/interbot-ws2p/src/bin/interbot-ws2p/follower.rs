@@ -1,9 +1,9 @@
 //! Keeps the local copy of the Duniter blockchain up to date by downloading blocks from peers.
 //!
 //! Each peer is asked for its tip, and missing blocks are downloaded from the peer that is furthest
-//! ahead.
+//! ahead. A peer may store only its latest blocks (WS-38).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use interbot::{Instant, LinkId};
 use interbot_ws2p::{
@@ -22,14 +22,59 @@ const FORK_WINDOW: u64 = 100;
 /// The purpose of a pending request.
 enum Purpose {
     Tip,
-    /// A request for consecutive blockchain blocks. It starts after the local chain tip, or
-    /// `FORK_WINDOW` blocks earlier when searching for the start of a fork.
-    Chunk {
-        from_fork_point: bool,
-    },
+    /// A request for consecutive blockchain blocks.
+    Chunk(Download),
+    /// A request for the middle block of a search.
+    Probe(Search),
     ForkBlock,
     /// A request for a run of up to 250 blocks, during a blockchain download with WS2P version 2.
     SyncChunk,
+}
+
+/// Where a request for consecutive blocks starts.
+#[derive(Clone, Copy)]
+struct Download {
+    from: u64,
+    /// The latest start that is still useful if the peer no longer stores block `from`.
+    latest_from: u64,
+    /// Whether the request reaches back before the local tip, to find the start of a fork.
+    from_fork_point: bool,
+}
+
+/// A binary search for the oldest block that a peer stores, which no request reveals directly.
+#[derive(Clone, Copy)]
+struct Search {
+    /// The download to repeat. The peer lacks the blocks before its `from`.
+    download: Download,
+    /// The oldest block that the peer is assumed to store.
+    stored: u64,
+}
+
+impl Search {
+    fn middle(self) -> u64 {
+        self.download.from.midpoint(self.stored)
+    }
+}
+
+/// The reason why a peer that is ahead cannot extend the local chain.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error(
+        "it does not store block {0}, which this node needs; dial a peer that does, or restart \
+         without --blocks"
+    )]
+    Missing(u64),
+    #[error("it sent no valid response to a request for blocks")]
+    NoValidResponse,
+    #[error(
+        "block {0} is not signed by a known member; name the members with --members, or trust the \
+         peer with --dial"
+    )]
+    Untrusted(u64),
+    #[error("the content of its block {0} does not match the signed hash")]
+    Altered(u64),
+    #[error("it is on another branch, and no recent block is common to both")]
+    OtherBranch,
 }
 
 /// A peer from which the blockchain is being downloaded with WS2P version 2.
@@ -54,6 +99,8 @@ pub(crate) struct Follower {
     /// Whether the initial blockchain download is complete. Blocks fetched after that are relayed
     /// to peers.
     has_caught_up: bool,
+    /// The links whose obstacle was reported, and which have delivered no block since.
+    obstructed: BTreeSet<LinkId>,
 }
 
 impl Follower {
@@ -66,6 +113,7 @@ impl Follower {
             sources: BTreeMap::new(),
             orphans: BTreeMap::new(),
             has_caught_up: false,
+            obstructed: BTreeSet::new(),
         }
     }
 
@@ -123,6 +171,7 @@ impl Follower {
                     node.dial_v2(now, &source.url);
                 }
                 self.trust.remove_link(link);
+                self.obstructed.remove(&link);
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node, &mut report);
             }
@@ -175,13 +224,13 @@ impl Follower {
                     {
                         self.handle_block(now, node, link, block, &mut report)
                     }
-                    (Some(Purpose::Chunk { from_fork_point }), response) => {
-                        let blocks = if let Response::Documents(blocks) = response {
-                            blocks
-                        } else {
-                            Vec::new()
-                        };
-                        self.handle_chunk(now, node, link, blocks, from_fork_point, &mut report);
+                    (Some(Purpose::Chunk(download)), response) => {
+                        self.handle_chunk(now, node, link, download, response, &mut report);
+                        self.resume(now, node, &mut report);
+                    }
+                    (Some(Purpose::Probe(search)), response) => {
+                        self.handle_probe(now, node, link, search, response);
+                        self.resume(now, node, &mut report);
                     }
                     _ => {}
                 }
@@ -271,33 +320,98 @@ impl Follower {
         let newest = self.chain.newest().map(|newest| newest.number);
         self.peer_tips
             .retain(|_, stamp| newest.is_none_or(|newest| stamp.number > newest));
-        let is_busy = self
-            .requests
-            .values()
-            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
         let furthest = self
             .peer_tips
             .iter()
             .max_by_key(|(_, stamp)| stamp.number)
             .map(|(link, stamp)| (*link, *stamp));
-        let Some((link, stamp)) = furthest.filter(|_| !is_busy) else {
+        let Some((link, stamp)) = furthest.filter(|_| !self.is_downloading()) else {
             return;
         };
-        let query = match newest {
-            None => Query::Blocks {
-                from: (stamp.number + 1).saturating_sub(MAX_STORED_BLOCKS),
-                count: BLOCKS_PER_REQUEST,
-            },
-            Some(newest) if from_fork_point => Query::Blocks {
-                from: newest.saturating_sub(FORK_WINDOW),
-                count: FORK_WINDOW + BLOCKS_PER_REQUEST,
-            },
-            Some(newest) => Query::Blocks {
-                from: newest + 1,
-                count: BLOCKS_PER_REQUEST,
-            },
+
+        let (from, latest_from) = match newest {
+            None => (
+                stamp.number.saturating_sub(MAX_STORED_BLOCKS - 1),
+                stamp.number,
+            ),
+            Some(newest) if from_fork_point => {
+                let oldest = self.chain.oldest_number().unwrap_or(newest);
+                (newest.saturating_sub(FORK_WINDOW).max(oldest), newest)
+            }
+            Some(newest) => (newest + 1, newest + 1),
         };
-        self.request(now, node, link, query, Purpose::Chunk { from_fork_point });
+        let download = Download {
+            from,
+            latest_from,
+            from_fork_point,
+        };
+        self.download(now, node, link, download);
+    }
+
+    fn is_downloading(&self) -> bool {
+        self.requests
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Chunk(_) | Purpose::Probe(_)))
+    }
+
+    fn download(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, download: Download) {
+        let overlap = if download.from_fork_point {
+            FORK_WINDOW
+        } else {
+            0
+        };
+        let query = Query::Blocks {
+            from: download.from,
+            count: overlap + BLOCKS_PER_REQUEST,
+        };
+        self.request(now, node, link, query, Purpose::Chunk(download));
+    }
+
+    /// Sends the next probe of a search or, if one candidate is left, downloads from there.
+    fn search(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, search: Search) {
+        if search.download.from == search.stored {
+            return self.download(now, node, link, search.download);
+        }
+
+        let query = Query::Blocks {
+            from: search.middle(),
+            count: 1,
+        };
+        self.request(now, node, link, query, Purpose::Probe(search));
+    }
+
+    fn handle_probe(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        mut search: Search,
+        response: Response,
+    ) {
+        match into_blocks(response).as_deref() {
+            None => return self.give_up(node, link, Obstacle::NoValidResponse),
+            Some([]) => search.download.from = search.middle() + 1,
+            Some(_) => search.stored = search.middle(),
+        }
+        self.search(now, node, link, search);
+    }
+
+    /// Stops downloading from a peer until its tip is next learnt, and tells the operator why.
+    fn give_up(&mut self, node: &Ws2p, link: LinkId, obstacle: Obstacle) {
+        self.peer_tips.remove(&link);
+        if let Some((_, key, _)) = node.connected().find(|(other, ..)| *other == link)
+            && self.obstructed.insert(link)
+        {
+            let key = key.to_string();
+            eprintln!("warning: cannot get the chain from {key:.8}: {obstacle}");
+        }
+    }
+
+    /// Continues the download after a response or, if it has ended, announces its result.
+    fn resume(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
+        self.fetch(now, node, false);
+        self.relay_orphans(now, node, report);
+        self.announce_tip(now, node);
     }
 
     /// Adds the blocks that were downloaded on `link`, up to the first new one that is not trusted.
@@ -310,35 +424,62 @@ impl Follower {
         self.chain.extend(trusted)
     }
 
-    /// Adds downloaded blocks to the local blockchain, and then requests the following blocks, or
-    /// earlier ones if the peer is on a fork.
+    /// Adds downloaded blocks to the local blockchain. Requests later ones if the peer no longer
+    /// stores these, and earlier ones if it is on a fork.
     fn handle_chunk(
         &mut self,
         now: Instant,
         node: &mut Ws2p,
         link: LinkId,
-        blocks: Vec<Document>,
-        from_fork_point: bool,
+        mut download: Download,
+        response: Response,
         report: &mut impl FnMut(&Document),
     ) {
-        let outcome = self.extend(link, blocks);
-        let is_missing_parent = outcome == ExtendOutcome::MissingParent;
-        if let ExtendOutcome::Extended(blocks) = outcome {
-            let should_relay = self.has_caught_up && (blocks.len() as u64) < BLOCKS_PER_REQUEST;
-            for block in blocks {
-                report(&block);
-                node.add_block(now, block.stamp());
-                if should_relay {
-                    node.publish(now, &block);
+        let Some(blocks) = into_blocks(response) else {
+            return self.give_up(node, link, Obstacle::NoValidResponse);
+        };
+        if blocks.is_empty() {
+            if download.from == download.latest_from {
+                return self.give_up(node, link, Obstacle::Missing(download.from));
+            }
+            download.from += 1;
+            let stored = download.latest_from;
+            return self.search(now, node, link, Search { download, stored });
+        }
+
+        if let Some(first_new) = blocks
+            .iter()
+            .find(|block| !self.chain.contains(&block.stamp()))
+        {
+            let number = first_new.stamp().number;
+            if self.chain.requires_verified_content() && !first_new.is_content_verified() {
+                return self.give_up(node, link, Obstacle::Altered(number));
+            }
+            if !self.trust.accepts(link, first_new) {
+                return self.give_up(node, link, Obstacle::Untrusted(number));
+            }
+        }
+
+        match self.extend(link, blocks) {
+            ExtendOutcome::Extended(blocks) => {
+                self.obstructed.remove(&link);
+                let should_relay = self.has_caught_up && (blocks.len() as u64) < BLOCKS_PER_REQUEST;
+                for block in blocks {
+                    report(&block);
+                    node.add_block(now, block.stamp());
+                    if should_relay {
+                        node.publish(now, &block);
+                    }
                 }
             }
-        } else if from_fork_point || !is_missing_parent {
-            // This peer's blocks do not extend the chain.
-            self.peer_tips.remove(&link);
+            ExtendOutcome::MissingParent if download.from_fork_point => {
+                self.give_up(node, link, Obstacle::OtherBranch);
+            }
+            ExtendOutcome::MissingParent => self.fetch(now, node, true),
+            ExtendOutcome::AlreadyKnown | ExtendOutcome::ShortFork => {
+                self.peer_tips.remove(&link);
+            }
         }
-        self.fetch(now, node, is_missing_parent);
-        self.relay_orphans(now, node, report);
-        self.announce_tip(now, node);
     }
 
     /// Handles a single block, which may extend the chain or belong to a fork.
@@ -406,13 +547,18 @@ impl Follower {
     /// Unless blocks are still being downloaded, passes the local blockchain tip to the WS2P state
     /// machine, which announces it to peers.
     fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
-        let is_busy = self
-            .requests
-            .values()
-            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
-        if let Some(newest) = self.chain.newest().filter(|_| !is_busy) {
+        if let Some(newest) = self.chain.newest().filter(|_| !self.is_downloading()) {
             self.has_caught_up = true;
             node.set_current(now, newest);
         }
+    }
+}
+
+/// Returns the blocks in a response, or `None` if the request failed.
+fn into_blocks(response: Response) -> Option<Vec<Document>> {
+    match response {
+        Response::Documents(blocks) => Some(blocks),
+        Response::Empty => Some(Vec::new()),
+        _ => None,
     }
 }
