@@ -71,14 +71,15 @@ pub(crate) struct Options {
     )]
     tor_policy: Option<TorPolicy>,
 
-    /// Also accept version 2 links, at the path /v2.
+    /// Also accept version 2 links, at the path /v2. Their transport, PKSTL, repeats its nonce,
+    /// and so hides nothing from an eavesdropper.
     #[arg(long, help_heading = "Version 2 (experimental)")]
     v2: bool,
     /// Trust and download this node's chain, then maintain a version 2 link. Implies --v2.
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     #[arg(help_heading = "Version 2 (experimental)")]
     pub(crate) dial_v2: Vec<String>,
-    /// Dial version 2 without encryption, as Dunitrust requires, and accept such links.
+    /// Dial version 2 without PKSTL, as Dunitrust requires, and accept such links.
     #[arg(long, help_heading = "Version 2 (experimental)")]
     pub(crate) clear: bool,
 }
