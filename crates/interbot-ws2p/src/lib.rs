@@ -134,6 +134,7 @@ pub use crate::head::{HeadLine, HeadValidation, SignedHead};
 use crate::heads::HeadTable;
 use crate::links::{LinkMode, LinkState};
 use crate::peers::{DIAL_ROUND_INTERVAL, KnownPeers};
+pub use crate::peers::{MAX_PEER_DOCUMENT_LEN, MAX_PEERS, StoredPeerError};
 pub use crate::query::{BlockSource, MAX_BLOCKS, Query, Reply, Response};
 pub use crate::text::{Blockstamp, ParseError, PubKey, Ws2pId, format_pubsec, parse_pubsec};
 use crate::v2::ConnectKind;

@@ -5,12 +5,14 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use interbot::LinkId;
 use interbot::internal::util::backoff;
 use interbot::macros::debug;
+use interbot::{Instant, LinkId};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::access::LinkPeer;
-use crate::document::{Document, DocumentKind};
+use crate::document::{Document, DocumentError, DocumentKind};
 use crate::endpoint::Endpoint;
 use crate::links::{LinkMode, LinkState};
 use crate::text::{Blockstamp, PubKey, Ws2pId};
@@ -24,7 +26,9 @@ const DIAL_BATCH_SIZE: usize = 5;
 /// How long to wait after dialling one batch of peers before dialling the next batch.
 const DIAL_BATCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of known peers per protocol version.
-const MAX_PEERS: usize = 1_000;
+pub const MAX_PEERS: usize = 1_000;
+/// Maximum length in bytes of a known peer's document or card as JSON.
+pub const MAX_PEER_DOCUMENT_LEN: usize = 16 << 10;
 /// Maximum number of known peers, per protocol version, that are not members of the currency's web
 /// of trust.
 const MAX_NON_MEMBER_PEERS: usize = 100;
@@ -39,6 +43,24 @@ pub(super) const MAX_PEER_AGE: u64 = 200;
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum backoff for redialling a persistent peer.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(30);
+
+/// The reason why [`Ws2p::add_stored_peer`] refused a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoredPeerError {
+    /// The text is longer than [`MAX_PEER_DOCUMENT_LEN`], or is not JSON.
+    #[error("not a JSON document of at most {MAX_PEER_DOCUMENT_LEN} bytes")]
+    Malformed,
+    /// The version 1 peer document is invalid.
+    #[error(transparent)]
+    InvalidDocument(#[from] DocumentError),
+    /// The version 2 peer card failed verification.
+    #[error("peer card has an invalid signature or field, or belongs to another currency")]
+    InvalidCard,
+    /// The table of known peers has no room for this one (WS-10).
+    #[error("too many peers")]
+    TableFull,
+}
 
 /// A known peer, learnt from its signed list of WS2P version 1 endpoints (its peer document).
 #[derive(Debug)]
@@ -83,6 +105,8 @@ pub(super) struct KnownPeers {
     pub(super) v2: BTreeMap<(PubKey, Ws2pId), V2Peer>,
     persistent: Vec<PersistentPeer>,
     round: u64,
+    /// Increases whenever a document or card is stored.
+    revision: u64,
     own_document: Option<Document>,
     pub(super) own_card: Option<PeerCard>,
 }
@@ -141,29 +165,136 @@ impl KnownPeers {
 }
 
 impl Ws2p {
-    /// Stores a peer document and considers its node for dialling. Returns `false` if the document
-    /// is not a peer document, is outdated, or does not fit into the table.
+    /// Returns the known peers, for [`add_stored_peer`](Self::add_stored_peer) after a restart.
+    ///
+    /// Each is one line of JSON of at most [`MAX_PEER_DOCUMENT_LEN`] bytes: a peer document that
+    /// has a WS2P endpoint, or a [`PeerCard`]. There are at most [`MAX_PEERS`] of either kind.
+    pub fn stored_peers(&self) -> impl Iterator<Item = String> {
+        let documents = self
+            .peers
+            .v1
+            .values()
+            .filter(|peer| !peer.endpoints.is_empty())
+            .map(|peer| String::from(peer.document.json()));
+        let cards = self
+            .peers
+            .v2
+            .values()
+            .filter_map(|peer| serde_json::to_string(&peer.card).ok());
+        documents.chain(cards)
+    }
+
+    /// Returns a number that increases whenever [`stored_peers`](Self::stored_peers) may have a new
+    /// or updated peer.
+    #[must_use]
+    pub const fn peers_revision(&self) -> u64 {
+        self.peers.revision
+    }
+
+    /// Verifies a peer document in Duniter's JSON format, or any line of
+    /// [`stored_peers`](Self::stored_peers), and adds it to the peers to dial (WS-12).
+    ///
+    /// It may be of any age, but does not replace a newer one. Call this after
+    /// [`set_members`](Self::set_members) and [`dial`](Self::dial).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoredPeerError`] if the text is damaged or forged, or if the table is full.
+    pub fn add_stored_peer(&mut self, now: Instant, json: &str) -> Result<(), StoredPeerError> {
+        self.advance_time(now);
+        if json.len() > MAX_PEER_DOCUMENT_LEN {
+            return Err(StoredPeerError::Malformed);
+        }
+        let value: Value = serde_json::from_str(json).map_err(|_| StoredPeerError::Malformed)?;
+
+        if let Ok(card) = PeerCard::deserialize(&value) {
+            self.add_stored_card(card)?;
+        } else {
+            let currency = &self.config.currency;
+            let document =
+                Document::from_value(DocumentKind::Peer, &value, currency, &*self.crypto)?;
+            if self.is_new_peer_document(&document) {
+                self.store_peer_document(&document)?;
+            }
+        }
+
+        // The timer lets the host add all peers before they are ranked. The host's own addresses go
+        // first: one may lead to the same node, and the later link would be refused as a duplicate.
+        let delay = if self.links.is_empty() {
+            Duration::ZERO
+        } else {
+            DIAL_BATCH_TIMEOUT
+        };
+        self.deadlines
+            .set(Ws2pTimer::DialBatch, Some(self.now + delay));
+        Ok(())
+    }
+
+    fn add_stored_card(&mut self, card: PeerCard) -> Result<(), StoredPeerError> {
+        if !card.verify(&self.config.currency, &*self.crypto) {
+            return Err(StoredPeerError::InvalidCard);
+        }
+        if !self.has_card_capacity(&card) {
+            return Err(StoredPeerError::TableFull);
+        }
+
+        let known = self.peers.v2.get(&card.node());
+        if known.is_none_or(|known| known.card.created_on() < card.created_on()) {
+            self.store_card(card.canonicalize());
+        }
+        Ok(())
+    }
+
+    /// Stores a received peer document and considers its node for dialling. Returns `false` if the
+    /// document is not a peer document, is outdated, or does not fit into the table.
     pub(super) fn insert_peer_document(&mut self, document: &Document) -> bool {
-        let (key, stamp) = (document.issuer(), document.stamp());
-        let newest = self.heads.current.map_or(0, |current| current.number);
-        let is_too_old = stamp != Blockstamp::before_genesis()
-            && stamp.number.saturating_add(MAX_PEER_AGE) < newest;
-        let stored = self.peers.v1.get(&key);
-        let own = self.peers.own_document.as_ref().map(Document::hash);
-        let is_known = stored.is_some_and(|stored| stored.document.stamp().number >= stamp.number);
         if document.kind() != DocumentKind::Peer
-            || is_too_old
-            || is_known
-            || own == Some(document.hash())
+            || self.is_expired(document)
+            || !self.is_new_peer_document(document)
         {
             return false;
         }
-        if stored.is_none()
-            && !self.has_peer_capacity(self.peers.v1.keys(), self.is_treated_as_member(&key))
-        {
-            debug!(?key, "dropping peer document: peer table is full");
+
+        let key = document.issuer();
+        if let Err(error) = self.store_peer_document(document) {
+            debug!(?key, %error, "dropping peer document");
             return false;
         }
+        self.dial_peers(Some(key));
+        true
+    }
+
+    fn is_expired(&self, document: &Document) -> bool {
+        let stamp = document.stamp();
+        let newest = self.heads.current.map_or(0, |current| current.number);
+        stamp != Blockstamp::before_genesis() && stamp.number.saturating_add(MAX_PEER_AGE) < newest
+    }
+
+    fn is_new_peer_document(&self, document: &Document) -> bool {
+        let own = self.peers.own_document.as_ref().map(Document::hash);
+        let known = self.peers.v1.get(&document.issuer());
+        own != Some(document.hash())
+            && known.is_none_or(|known| known.document.stamp().number < document.stamp().number)
+    }
+
+    fn store_peer_document(&mut self, document: &Document) -> Result<(), StoredPeerError> {
+        if document.json().len() > MAX_PEER_DOCUMENT_LEN {
+            return Err(StoredPeerError::Malformed);
+        }
+
+        // The table outlives restarts, so peers that have gone must make room for new ones.
+        let key = document.issuer();
+        let is_member = self.is_treated_as_member(&key);
+        if !self.peers.v1.contains_key(&key)
+            && !self.has_peer_capacity(self.peers.v1.keys(), is_member)
+        {
+            let replaceable = self.peers.v1.iter().find(|(other, peer)| {
+                self.is_expired(&peer.document) && (is_member || !self.is_treated_as_member(other))
+            });
+            let (&replaced, _) = replaceable.ok_or(StoredPeerError::TableFull)?;
+            self.peers.v1.remove(&replaced);
+        }
+
         let endpoints = document
             .endpoint_lines()
             .filter_map(|line| line.parse().ok())
@@ -177,8 +308,37 @@ impl Ws2p {
                 last_dial_round: 0,
             },
         );
-        self.dial_peers(Some(key));
-        true
+        self.peers.revision += 1;
+        Ok(())
+    }
+
+    /// Returns whether the table of known peers has room for `card` (WS-33).
+    pub(super) fn has_card_capacity(&self, card: &PeerCard) -> bool {
+        if self.peers.v2.contains_key(&card.node()) {
+            return true;
+        }
+
+        let (key, _) = card.node();
+        let is_member = self.is_treated_as_member(&key)
+            || card
+                .certifiers()
+                .any(|certifier| self.access.is_member(&certifier.key()));
+        self.peers.v2_nodes(key).count() < MAX_NODES_PER_KEY
+            && self.has_peer_capacity(self.peers.v2.keys().map(|(key, _)| key), is_member)
+    }
+
+    /// Stores a peer card that is verified and canonical.
+    pub(super) fn store_card(&mut self, card: PeerCard) {
+        let known = self.peers.v2.get(&card.node());
+        let last_dial_round = known.map_or(0, |known| known.last_dial_round);
+        self.peers.v2.insert(
+            card.node(),
+            V2Peer {
+                card,
+                last_dial_round,
+            },
+        );
+        self.peers.revision += 1;
     }
 
     /// Returns whether `key` belongs to a member of the currency's web of trust, or `true` if the
@@ -296,7 +456,10 @@ impl Ws2p {
     pub(super) fn dial_peers(&mut self, new: Option<PubKey>) {
         let round = self.peers.round;
         let mut candidates: Vec<((u8, u64), u64, PubKey, DialTarget)> = Vec::new();
-        let is_reachable = |known: &V2Peer| known.card.address(self.config.reachability).is_some();
+        // A card may have been stored by an earlier run that had version 2 enabled.
+        let is_reachable = |known: &V2Peer| {
+            self.config.v2.is_some() && known.card.address(self.config.reachability).is_some()
+        };
         let has_card = |key| self.peers.v2_nodes(key).any(is_reachable);
         for (key, peer) in &self.peers.v1 {
             // WS-25: do not use version 1 for a peer that is reachable with version 2.
@@ -338,6 +501,7 @@ impl Ws2p {
         }
         for ((key, node), known) in &self.peers.v2 {
             if known.last_dial_round < round
+                && is_reachable(known)
                 && new.is_none_or(|new| new == *key)
                 && (*key, *node) != (self.key, self.config.node)
             {

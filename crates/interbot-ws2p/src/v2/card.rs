@@ -189,7 +189,7 @@ impl PeerCard {
     ///
     /// Different field values can yield the same text, so a relaying peer could otherwise alter a
     /// card without invalidating its signature.
-    pub(super) fn canonicalize(mut self) -> Self {
+    pub(crate) fn canonicalize(mut self) -> Self {
         let text = self.signed_text();
         let lines = text.lines().skip(1);
         self.endpoints = lines
@@ -203,7 +203,7 @@ impl PeerCard {
 
     /// Returns whether this signed endpoint list is well-formed, belongs to `currency`, and has
     /// valid signatures from its node and from all third parties that endorse it.
-    pub(super) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
+    pub(crate) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
         let text = self.signed_text();
         let (key, _) = self.node();
         let is_endpoint =

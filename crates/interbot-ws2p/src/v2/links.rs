@@ -23,7 +23,7 @@ use crate::frame::ProtocolError;
 use crate::handshake::SigningContext;
 use crate::head::SignedHead;
 use crate::links::{LinkProtocol, check_link_access};
-use crate::peers::{MAX_NODES_PER_KEY, MAX_PEER_AGE, V2Peer};
+use crate::peers::MAX_PEER_AGE;
 use crate::query::{BlockSource, Query, Reply};
 use crate::text::{PubKey, Ws2pId};
 use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
@@ -503,11 +503,11 @@ impl Ws2p {
                 .peers
                 .v2
                 .get(&node)
-                .map(|known| (u64::from(known.card.created_on()), known.last_dial_round));
+                .map(|known| u64::from(known.card.created_on()));
             // A card dated in the future must not replace another, or one key could cause unlimited
             // gossip.
-            let is_known = stored
-                .is_some_and(|(stored, _)| stored >= created_on || created_on > max_created_on);
+            let is_known =
+                stored.is_some_and(|stored| stored >= created_on || created_on > max_created_on);
             if is_known || self.is_too_old(created_on) {
                 trace!(?link, ?node, "dropping duplicate or outdated peer card");
                 continue;
@@ -526,27 +526,13 @@ impl Ws2p {
                 );
                 break;
             }
-            let is_member = self.is_treated_as_member(&node.0)
-                || card
-                    .certifiers()
-                    .any(|certifier| self.access.is_member(&certifier.key()));
-            let has_capacity = stored.is_some()
-                || self.peers.v2_nodes(node.0).count() < MAX_NODES_PER_KEY
-                    && self.has_peer_capacity(self.peers.v2.keys().map(|(key, _)| key), is_member);
-            if !has_capacity {
+            if !self.has_card_capacity(&card) {
                 debug!(?link, ?node, "dropping peer card: peer table is full");
                 continue;
             }
             if card.verify(&self.config.currency, &*self.crypto) {
                 let card = card.canonicalize();
-                let last_dial_round = stored.map_or(0, |(_, round)| round);
-                self.peers.v2.insert(
-                    node,
-                    V2Peer {
-                        card: card.clone(),
-                        last_dial_round,
-                    },
-                );
+                self.store_card(card.clone());
                 new.push(card);
             } else {
                 debug!(?link, ?node, "dropping invalid peer card");

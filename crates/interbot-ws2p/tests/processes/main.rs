@@ -2,6 +2,7 @@
 
 mod options;
 mod partial_chains;
+mod peer_file;
 mod strangers;
 
 use std::io::{BufRead, BufReader};

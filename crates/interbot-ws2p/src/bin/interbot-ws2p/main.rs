@@ -9,6 +9,7 @@ mod dialler;
 mod follower;
 mod listener;
 mod options;
+mod peer_file;
 mod pool;
 mod report;
 mod sockets;
@@ -23,14 +24,16 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{Document, PubKey, Ws2p, Ws2pAction, Ws2pEvent};
+use interbot_ws2p::{Document, PubKey, Query, Ws2p, Ws2pAction, Ws2pEvent};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::dialler::{Dialler, parse_url};
 use crate::follower::Follower;
 use crate::options::Options;
+use crate::peer_file::{PeerFile, SAVE_INTERVAL};
 use crate::report::Reporter;
 use crate::sockets::{Clock, Input, Writer};
 use crate::trust::Trust;
@@ -108,6 +111,7 @@ async fn run(options: Options) -> Result<(), Error> {
         writers: HashMap::new(),
         configured: configured().map(|url| (url.clone(), None)).collect(),
         dialled: HashMap::new(),
+        peer_file: None,
         dialler,
         inputs,
         clock,
@@ -121,7 +125,20 @@ async fn run(options: Options) -> Result<(), Error> {
     for url in options.dial_v2 {
         host.follower.fetch_from(clock.now(), &mut host.node, url);
     }
+
+    if let Some(path) = &options.peers {
+        host.peer_file = Some(PeerFile::load(path, clock.now(), &mut host.node)?);
+        let count = host.node.stored_peers().count();
+        if count == 0 && host.configured.is_empty() && local.is_none() {
+            return Err(options::invalid_file(path, "no peer to dial")
+                .with_hint("add a peer document, or name a first peer with --dial"));
+        }
+        eprintln!("peers in {}: {count}", path.display());
+    }
     host.drain();
+
+    let mut save = tokio::time::interval(SAVE_INTERVAL);
+    save.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut refresh = tokio::time::interval(Duration::from_secs(600));
     // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
@@ -130,10 +147,14 @@ async fn run(options: Options) -> Result<(), Error> {
             Some(input) = queue.recv() => host.handle_input(input),
             () = clock.sleep_until(host.node.wake_at()) => host.node.handle_timeout(clock.now()),
             _ = refresh.tick() => host.follower.request_tips(clock.now(), &mut host.node),
-            _ = &mut interrupt => return Ok(()),
+            _ = save.tick(), if host.peer_file.is_some() => host.save_peers(),
+            _ = &mut interrupt => break,
         }
         host.drain();
     }
+
+    host.save_peers();
+    Ok(())
 }
 
 /// Connects the state machine to the sockets, the chain and the output.
@@ -146,6 +167,7 @@ struct Host {
     /// printed for it, if any.
     configured: HashMap<String, Option<String>>,
     dialled: HashMap<LinkId, String>,
+    peer_file: Option<PeerFile>,
     dialler: Dialler,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
@@ -262,11 +284,36 @@ impl Host {
         }
     }
 
+    fn save_peers(&mut self) {
+        if let Some(file) = &mut self.peer_file {
+            file.save(&self.node);
+        }
+    }
+
+    /// Asks a version 1 peer for peer documents, which it otherwise sends only when they change.
+    /// The state machine stores those in the responses.
+    fn request_peers(&mut self, link: LinkId, is_dialled: bool) {
+        let now = self.clock.now();
+        self.node.send_request(now, link, Query::PeerDocument);
+
+        // A long list is expensive to verify, so it is not requested of everybody who connects.
+        if is_dialled {
+            self.node.send_request(now, link, Query::KnownPeers);
+        }
+    }
+
     fn handle_event(&mut self, event: Ws2pEvent) {
         match &event {
             Ws2pEvent::Connected {
-                key, is_dialled, ..
-            } => self.reporter.connected(key, *is_dialled),
+                link,
+                key,
+                is_dialled,
+            } => {
+                self.reporter.connected(key, *is_dialled);
+                if self.peer_file.is_some() {
+                    self.request_peers(*link, *is_dialled);
+                }
+            }
             Ws2pEvent::Disconnected {
                 link,
                 key: Some(key),

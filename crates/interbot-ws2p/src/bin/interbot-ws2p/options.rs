@@ -20,7 +20,7 @@ use crate::dialler::parse_url;
 /// Runs a node of WS2P, the peer-to-peer protocol of Duniter.
 #[derive(Parser)]
 #[command(version)]
-#[command(group(ArgGroup::new("links").args(["listen", "dial", "dial_v2"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("links").args(["listen", "dial", "dial_v2", "peers"]).required(true).multiple(true)))]
 pub(crate) struct Options {
     /// The node's key, in Duniter's PubSec format. It is created if the file does not exist.
     #[arg(long, value_name = "FILE")]
@@ -38,6 +38,11 @@ pub(crate) struct Options {
     /// Maintain a version 1 link to this node, and trust its blocks. May be repeated.
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     pub(crate) dial: Vec<String>,
+    /// Dial the peers in this file, which has one signed JSON peer document per line, and save the
+    /// known peers to it. It is created if it does not exist. Their blocks are accepted only if
+    /// a member has issued them.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) peers: Option<PathBuf>,
     /// Load the initial chain from this file, with one JSON block per line.
     #[arg(long, value_name = "FILE")]
     blocks: Option<PathBuf>,
@@ -116,7 +121,7 @@ fn parse_advertised(text: &str) -> Result<Address, String> {
     Ok(url)
 }
 
-fn invalid_file(path: &Path, reason: impl Display) -> Error {
+pub(crate) fn invalid_file(path: &Path, reason: impl Display) -> Error {
     Error::new(ErrorKind::InvalidArgument, reason).context(path.display())
 }
 

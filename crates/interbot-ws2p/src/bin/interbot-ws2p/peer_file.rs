@@ -1,0 +1,92 @@
+//! The file of `--peers`, which keeps the known peers across restarts (WS-39).
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{self, Path, PathBuf};
+use std::time::Duration;
+
+use interbot::Instant;
+use interbot::api::Error;
+use interbot_ws2p::{MAX_PEER_DOCUMENT_LEN, MAX_PEERS, Ws2p};
+use tempfile::NamedTempFile;
+
+use crate::options::invalid_file;
+
+/// Minimum time between two writes, so that peers cannot keep the disk busy.
+pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The length of the file if the tables of both protocol versions are full.
+const MAX_FILE_LEN: usize = 2 * MAX_PEERS * (MAX_PEER_DOCUMENT_LEN + 1);
+
+pub(crate) struct PeerFile {
+    path: PathBuf,
+    saved_revision: u64,
+    /// Whether the last write failed, which was then reported.
+    is_failing: bool,
+}
+
+impl PeerFile {
+    /// Adds the file's peers to `node`, and reports the lines that it skips.
+    pub(crate) fn load(path: &Path, now: Instant, node: &mut Ws2p) -> Result<Self, Error> {
+        let name = path.display();
+        let content = read(path).map_err(|error| invalid_file(path, error))?;
+        if content.len() > MAX_FILE_LEN {
+            eprintln!("warning: {name}: skipping all but the first {MAX_FILE_LEN} bytes");
+        }
+
+        for (line, number) in String::from_utf8_lossy(&content).lines().zip(1..) {
+            if !line.trim().is_empty()
+                && let Err(error) = node.add_stored_peer(now, line)
+            {
+                eprintln!("warning: {name}: skipping line {number}: {error}");
+            }
+        }
+
+        Ok(Self {
+            path: path::absolute(path).map_err(|error| invalid_file(path, error))?,
+            saved_revision: node.peers_revision(),
+            is_failing: false,
+        })
+    }
+
+    /// Replaces the file if `node` has learnt of a peer. After a failure, the next call tries again.
+    pub(crate) fn save(&mut self, node: &Ws2p) {
+        if self.saved_revision == node.peers_revision() {
+            return;
+        }
+
+        let content: String = node.stored_peers().map(|line| line + "\n").collect();
+        let result = replace(&self.path, &content);
+        match &result {
+            Ok(()) => self.saved_revision = node.peers_revision(),
+            Err(_) if self.is_failing => {}
+            Err(error) => {
+                let name = self.path.display();
+                eprintln!("warning: cannot save the peers to {name}: {error}; retrying");
+            }
+        }
+        self.is_failing = result.is_err();
+    }
+}
+
+/// Reads at most one byte more than [`MAX_FILE_LEN`]. A missing file counts as empty.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        result => result?,
+    };
+
+    let mut content = Vec::new();
+    file.take(MAX_FILE_LEN as u64 + 1)
+        .read_to_end(&mut content)?;
+    Ok(content)
+}
+
+/// Replaces a file so that a crash leaves either the old content or the new one.
+fn replace(path: &Path, content: &str) -> io::Result<()> {
+    let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(content.as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
