@@ -44,6 +44,7 @@ impl Attachment {
             && essence
                 .split_once('/')
                 .is_some_and(|(kind, sub)| is_token(kind) && is_token(sub));
+
         let media_type = if is_valid { essence } else { UNKNOWN_TYPE };
         Self {
             name: safe_file_name(name),
@@ -92,7 +93,8 @@ impl Attachment {
         let plaintext = key.open(&self.data, &associated_data(aad))?;
         let mut fields = plaintext.splitn(3, |byte| *byte == 0);
         let mut text = || core::str::from_utf8(fields.next()?).ok();
-        let (name, media_type) = (text()?, text()?);
+        let name = text()?;
+        let media_type = text()?;
         Some(Self::new(name, media_type, fields.next()?.into()))
     }
 }
@@ -122,6 +124,7 @@ pub(super) fn parse_attachments(message: &Message) -> Result<Vec<Attachment>, Me
             data,
         ))
     };
+
     let list = message.optional_field("attachment", |list| {
         let list = list
             .as_array()
@@ -147,6 +150,7 @@ fn safe_file_name(name: &str) -> String {
             '_'
         });
     }
+
     let stem = safe.split('.').next().unwrap_or_default();
     let stem = stem.trim_end_matches(|c: char| c.is_numeric());
     if DEVICE_NAMES
@@ -155,6 +159,7 @@ fn safe_file_name(name: &str) -> String {
     {
         safe.insert(0, '_');
     }
+
     if safe.is_empty() {
         "attachment".into()
     } else {

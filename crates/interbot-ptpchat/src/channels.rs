@@ -79,6 +79,24 @@ pub(super) struct Member {
     key_sent: bool,
 }
 
+impl Member {
+    /// Stores the member's newest key. A replayed older one is ignored (PT-21).
+    fn add_key(&mut self, key: ChannelKey) {
+        if self
+            .keys
+            .back()
+            .is_some_and(|newest| newest.created >= key.created)
+        {
+            return;
+        }
+
+        self.keys.push_back(key);
+        if self.keys.len() > MAX_KEYS_PER_MEMBER {
+            self.keys.pop_front();
+        }
+    }
+}
+
 impl Channel {
     /// Records that `node` joined or left the chat channel, unless a later change is known (PT-13).
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
@@ -94,6 +112,7 @@ impl Channel {
             let Some(absent) = absent else { return };
             self.members.remove(&absent);
         }
+
         let member = self.members.entry(node.clone()).or_default();
         // PT-13: the last writer wins, and leaving wins a tie.
         if stamp > member.stamp || (stamp == member.stamp && !is_joined) {
@@ -175,6 +194,7 @@ impl Ptpchat {
         if self.channels.contains_key(name) {
             return Err(ChatError::AlreadyJoined);
         }
+
         let mut channel = Channel {
             id: self.new_id(),
             is_closed,
@@ -185,6 +205,7 @@ impl Ptpchat {
         };
         channel.apply_change(&self.local, self.now.wall.0, true, self.now);
         self.channels.insert(name.to_string(), channel);
+
         self.notify(PtpchatEvent::MembersChanged(
             name.into(),
             [self.local.clone()].into(),
@@ -224,6 +245,7 @@ impl Ptpchat {
             .get(name)
             .filter(|channel| channel.is_closed)
             .ok_or(ChatError::NotJoined)?;
+
         if !channel.reachable_members(&self.local).contains(node) {
             let change = (node.clone(), channel.next_stamp(node, self.now), true);
             self.update_members(name, &[change]);
@@ -275,6 +297,7 @@ impl Ptpchat {
         if !are_within_limits(attachments) {
             return Err(ChatError::AttachmentsTooLarge);
         }
+
         let time = format_timestamp(self.now.wall);
         let aad = associated_data(channel.id, &self.local, &time);
         let (text, attachments): (_, Vec<Value>) = if channel.is_closed {
@@ -298,6 +321,7 @@ impl Ptpchat {
             name,
             json!({"timestamp": time, "message": to_base64(&text), "attachment": attachments}),
         );
+
         let mut copies = Vec::new();
         for node in channel.reachable_members(&self.local) {
             let mut data = data.clone();
@@ -331,6 +355,7 @@ impl Ptpchat {
             .filter(|node| self.routes_to(node).next().is_none())
             .cloned()
             .collect();
+
         let Some(channel) = self.channels.get_mut(name) else {
             return;
         };
@@ -345,6 +370,7 @@ impl Ptpchat {
             };
             channel.apply_change(node, stamp, is_joined, self.now);
         }
+
         for (node, member) in channel
             .members
             .iter_mut()
@@ -353,6 +379,7 @@ impl Ptpchat {
             member.is_unreachable =
                 member.stamp + UNREACHABLE_GRACE_MS < self.now.wall.0 && unreachable.contains(node);
         }
+
         let after = channel.reachable_members(&self.local);
         if before.iter().any(|node| !after.contains(node)) {
             let created = UnixMillis(self.now.wall.0.max(channel.key.created.0 + 1));
@@ -361,6 +388,7 @@ impl Ptpchat {
                 member.key_sent = false;
             }
         }
+
         if after.iter().any(|node| !before.contains(node)) {
             self.routes_expected_until = self.now.instant + ROUTE_CONVERGENCE_TIME;
         }
@@ -373,13 +401,15 @@ impl Ptpchat {
     /// Announces a chat channel's member list in a CHANNEL message. If this node is the only
     /// reachable member, sends a JOIN request instead, to find the others (PT-14).
     fn announce(&mut self, name: &str) {
-        let (now, interval) = (self.now.instant, self.random_duration(ANNOUNCE_INTERVAL_MS));
+        let now = self.now.instant;
+        let interval = self.random_duration(ANNOUNCE_INTERVAL_MS);
         self.update_members(name, &[]);
         let Some(channel) = self.channels.get_mut(name) else {
             return;
         };
         channel.last_announce = now;
         channel.next_announce = now + interval;
+
         let list = |is_joined| {
             let entry = |(node, member): (&ChatNode, &Member)| {
                 let id = self.config.transport.format_node_id(node);
@@ -400,6 +430,7 @@ impl Ptpchat {
                 json!({"members": list(true), "left": list(false)}),
             )
         };
+
         let data = channel.message_data(name, extra);
         for to in channel.recipients(&self.local) {
             self.send_signed(verb, to, data.clone());
@@ -427,39 +458,47 @@ impl Ptpchat {
         if self.certificates.len() > MAX_CERTIFICATES {
             self.certificates.clear();
         }
+
         let names: Vec<String> = self.channels.keys().cloned().collect();
         for name in names {
             if self.channels[&name].next_announce <= self.now.instant {
                 self.announce(&name);
             }
-            let channel = &self.channels[&name];
-            let mut without_key = if channel.is_closed {
-                channel.reachable_members(&self.local)
-            } else {
-                Vec::new()
+            self.distribute_key(&name);
+        }
+    }
+
+    /// Sends this node's key for a closed channel to the members that lack it (PT-21).
+    fn distribute_key(&mut self, name: &str) {
+        let channel = &self.channels[name];
+        if !channel.is_closed {
+            return;
+        }
+
+        let mut without_key = channel.reachable_members(&self.local);
+        without_key.retain(|node| {
+            !channel.members[node].key_sent && self.routes_to(node).next().is_some()
+        });
+
+        for node in without_key {
+            let Some(certificate) = self.certificate_or_request(&node) else {
+                continue;
             };
-            without_key.retain(|node| {
-                !channel.members[node].key_sent && self.routes_to(node).next().is_some()
-            });
-            for node in without_key {
-                let (Some(certificate), Some(channel)) = (
-                    self.certificate_or_request(&node),
-                    self.channels.get_mut(&name),
-                ) else {
-                    continue;
-                };
-                channel.members.entry(node.clone()).or_default().key_sent = true;
-                let key = self
-                    .keys
-                    .wrap_key(&channel.key, &certificate, &mut self.random)
-                    .unwrap_or_default();
-                let (to, key) = (self.config.transport.format_node_id(&node), to_base64(&key));
-                let key = channel.message_data(
-                    &name,
-                    json!({"recipient_id": to, "cipher": CIPHER, "key": key}),
-                );
-                self.send_signed("KEY", Some(node), key);
-            }
+            let Some(channel) = self.channels.get_mut(name) else {
+                return;
+            };
+
+            channel.members.entry(node.clone()).or_default().key_sent = true;
+            let key = self
+                .keys
+                .wrap_key(&channel.key, &certificate, &mut self.random)
+                .unwrap_or_default();
+            let to = self.config.transport.format_node_id(&node);
+            let data = channel.message_data(
+                name,
+                json!({"recipient_id": to, "cipher": CIPHER, "key": to_base64(&key)}),
+            );
+            self.send_signed("KEY", Some(node), data);
         }
     }
 
@@ -517,10 +556,12 @@ impl Ptpchat {
         {
             return Err(MessageError::UnsupportedCipher(cipher));
         }
+
         let changes = self.parse_member_changes(from, message)?;
         let is_listed = changes
             .iter()
             .any(|(node, _, is_joined)| *is_joined && *node == self.local);
+
         if self
             .channels
             .get(&name)
@@ -532,6 +573,7 @@ impl Ptpchat {
                 self.directory
                     .record(self.now.instant, &name, is_closed, members);
             }
+
             // PT-13: correct a list that wrongly includes this node.
             if is_listed {
                 let stamp = changes
@@ -548,24 +590,11 @@ impl Ptpchat {
             }
             return Ok(true);
         }
-        if let Some(certificate) = message.optional_field("certificate", parse_base64)? {
-            self.store_certificate(from, certificate)?;
-        }
-        let certificate = self
-            .certificates
-            .get(&from.id)
-            .and_then(|known| known.as_ref().ok());
-        let is_signed = message.data.contains_key("signature");
-        let from = match certificate {
-            Some(known) if known.verify_message(message, &*self.keys.crypto) => &known.node.clone(),
-            None if is_signed => {
-                self.certificate_or_request(from);
-                return Ok(false);
-            }
-            // PT-19: the reference client does not sign its messages.
-            None if !is_closed => from,
-            _ => return Err(MessageError::AuthenticationFailed),
+
+        let Some(from) = &self.authenticate(from, message, is_closed)? else {
+            return Ok(false);
         };
+
         let Some(channel) = self.channels.get_mut(&name) else {
             return Ok(true);
         };
@@ -589,6 +618,7 @@ impl Ptpchat {
             }
             return Ok(true);
         }
+
         // PT-17: texts and keys are accepted only from members.
         let Some(member) = member else {
             return Ok(false);
@@ -600,23 +630,13 @@ impl Ptpchat {
                     .keys
                     .unwrap_key(&message.required_field("key", parse_base64)?)
                     .ok_or(MessageError::AuthenticationFailed)?;
-                // PT-21: a replayed older key is ignored.
-                if member
-                    .keys
-                    .back()
-                    .is_none_or(|newest| newest.created < key.created)
-                {
-                    member.keys.push_back(key);
-                    member
-                        .keys
-                        .drain(..member.keys.len().saturating_sub(MAX_KEYS_PER_MEMBER));
-                }
+                member.add_key(key);
             }
             "MESSAGE" => {
                 let time = message
                     .optional_field("timestamp", parse_short_string)?
                     .unwrap_or_default();
-                let parse_text = if is_signed {
+                let parse_text = if message.data.contains_key("signature") {
                     parse_base64
                 } else {
                     parse_unsigned_text
@@ -625,6 +645,7 @@ impl Ptpchat {
                     parse_text(text).filter(|text| text.len() <= MAX_MESSAGE_LEN)
                 })?;
                 let mut attachments = parse_attachments(message)?;
+
                 if is_closed {
                     let aad = associated_data(id, from, &time);
                     let mut keys = member.keys.iter_mut();
@@ -645,11 +666,11 @@ impl Ptpchat {
                 if !are_within_limits(&attachments) {
                     return Err(MessageError::InvalidField("attachment"));
                 }
-                let (from, text) = (from.clone(), String::from_utf8_lossy(&text).into_owned());
+
                 self.notify(PtpchatEvent::Message {
                     channel: name,
-                    from,
-                    text,
+                    from: from.clone(),
+                    text: String::from_utf8_lossy(&text).into_owned(),
                     time,
                     attachments,
                 });
@@ -657,6 +678,36 @@ impl Ptpchat {
             _ => return Err(MessageError::InvalidField("msg_type")),
         }
         Ok(true)
+    }
+
+    /// Verifies the signature of a channel message, and returns its sender with the certified name.
+    /// Returns `Ok(None)` if the certificate had to be requested.
+    fn authenticate(
+        &mut self,
+        from: &ChatNode,
+        message: &Message,
+        is_closed: bool,
+    ) -> Result<Option<ChatNode>, MessageError> {
+        if let Some(certificate) = message.optional_field("certificate", parse_base64)? {
+            self.store_certificate(from, certificate)?;
+        }
+
+        let certificate = self
+            .certificates
+            .get(&from.id)
+            .and_then(|known| known.as_ref().ok());
+        match certificate {
+            Some(known) if known.verify_message(message, &*self.keys.crypto) => {
+                Ok(Some(known.node.clone()))
+            }
+            None if message.data.contains_key("signature") => {
+                self.certificate_or_request(from);
+                Ok(None)
+            }
+            // PT-19: the reference client does not sign its messages.
+            None if !is_closed => Ok(Some(from.clone())),
+            _ => Err(MessageError::AuthenticationFailed),
+        }
     }
 
     /// Returns the channel membership changes in a message, each as the node, the timestamp, and
@@ -672,6 +723,7 @@ impl Ptpchat {
                 .map_or(Some(self.now.wall.0), Value::as_u64)
                 .map(|stamp| stamp.min(latest))
         };
+
         let read = |field, is_joined| {
             let entry =
                 |entry: &Value| Some((parse_node(entry)?, stamp(entry.get("stamp"))?, is_joined));
@@ -683,6 +735,7 @@ impl Ptpchat {
                     .collect()
             })
         };
+
         match message.verb {
             "CHANNEL" if message.data.contains_key("left") => {
                 Ok([read("members", true)?, read("left", false)?].concat())
@@ -713,6 +766,7 @@ impl Ptpchat {
             return;
         };
         channel.id = channel.id.min(id);
+
         let listed = || changes.iter().filter(|(.., is_joined)| *is_joined);
         let is_joined = |node| {
             channel
@@ -725,6 +779,7 @@ impl Ptpchat {
         let is_complete = listed().all(|(node, ..)| is_joined(node))
             && is_listed(&self.local)
             && channel.reachable_members(&self.local).iter().all(is_listed);
+
         if verb == "CHANNEL"
             && channel.id == id
             && (is_complete || channel.members.len() >= MAX_MEMBERS)

@@ -23,6 +23,7 @@ impl Ptpchat {
         if self.neighbours.len() >= self.config.target_neighbours {
             return;
         }
+
         let is_new = |node: &ChatNode| {
             *node != self.local
                 && self
@@ -37,6 +38,7 @@ impl Ptpchat {
         let candidates: Vec<_> = routes
             .filter(|(_, (node, hops, _))| *hops == 1 && is_new(node))
             .collect();
+
         let index = usize::try_from(self.random.below(candidates.len() as u64)).unwrap_or(0);
         let Some((rendezvous, (node, _, address))) = candidates
             .get(index)
@@ -44,6 +46,7 @@ impl Ptpchat {
         else {
             return;
         };
+
         if let Some(address) = address {
             self.start_hole_punch(address, rendezvous);
         }
@@ -82,6 +85,7 @@ impl Ptpchat {
             || address.port() == 0;
         let is_allowed_scope = !ip.is_loopback() || rendezvous.ip().to_canonical().is_loopback();
         let has_capacity = self.dials.values().flatten().count() < MAX_PUNCH_ATTEMPTS;
+
         if has_capacity
             && is_allowed_scope
             && !is_invalid
@@ -127,6 +131,7 @@ impl Ptpchat {
         let (src_ip, src_port) = connect.required_field("src", parse_partial_address)?;
         let (dst_ip, dst_port) = connect.required_field("dst", parse_partial_address)?;
         let socket_addr = |ip: Option<_>, port: Option<_>| Some(SocketAddr::new(ip?, port?));
+
         if from == self.local {
             // PT-7, step 4: this node is the initiator, and has learned the target's address.
             if let Some(address) = socket_addr(dst_ip, dst_port) {
@@ -152,6 +157,7 @@ impl Ptpchat {
                 debug!(%via, "dropping CONNECT for other nodes or over the rate limit");
                 return Ok(());
             }
+
             let observed = |port: Option<u16>| {
                 SocketAddr::new(via.ip(), port.unwrap_or(via.port())).to_string()
             };
@@ -163,6 +169,7 @@ impl Ptpchat {
                 debug!(%via, "dropping CONNECT for a node that is not a neighbour");
                 return Ok(());
             };
+
             let other = socket_addr(src_ip, src_port)
                 .map(|address| address.to_string())
                 .unwrap_or_default();
@@ -192,6 +199,7 @@ impl Ptpchat {
             debug!(%via, "dropping CONNECT from a node that is not a neighbour");
             return Ok(());
         }
+
         let src = connect.required_field("src", parse_partial_address)?;
         let dst = connect.required_field("dst", parse_partial_address)?;
         match (src, dst) {

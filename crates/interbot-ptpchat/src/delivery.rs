@@ -105,7 +105,9 @@ impl Ptpchat {
             );
             return None;
         }
-        let (id, queued_at) = (message.id, self.now.instant);
+
+        let id = message.id;
+        let queued_at = self.now.instant;
         let data = Value::Object(core::mem::take(&mut message.data)).to_string();
         let others = self
             .neighbours
@@ -113,6 +115,7 @@ impl Ptpchat {
             .copied()
             .filter(|address| message.to.is_none() && Some(*address) != source);
         let unacked = others.collect();
+
         self.in_flight.push(InFlight {
             message,
             data,
@@ -151,6 +154,7 @@ impl Ptpchat {
         // PT-11: a message that returns through a routing loop has another TTL. It is forwarded
         // again, so that it expires and causes a NACK.
         let transit = (!is_broadcast && !is_for_me).then_some((via, message.ttl));
+
         let mut result = Ok(true);
         // PT-11: a duplicate is acknowledged but not processed.
         let is_echo = from == self.local.id && transit.is_none();
@@ -161,6 +165,7 @@ impl Ptpchat {
                 debug!(%via, %id, "dropping message because the forwarding queue is full");
                 return Ok(());
             }
+
             if transit.is_none() {
                 result = self.deliver(&message);
             }
@@ -168,6 +173,7 @@ impl Ptpchat {
                 debug!(%via, %id, "withholding ACK: missing certificate, key or membership");
                 return Ok(());
             }
+
             if result.is_ok() {
                 self.mark_seen((from, id, transit));
                 if !is_for_me {
@@ -176,6 +182,7 @@ impl Ptpchat {
                 }
             }
         }
+
         // PT-8: the reference implementation expects no ACK for a flooded message.
         if !is_broadcast
             || self
@@ -204,27 +211,7 @@ impl Ptpchat {
             .as_ref()
             .ok_or(MessageError::InvalidField("node_id"))?;
         match message.verb {
-            "RELAY" => {
-                let inner = Message::from_json(
-                    message.required_field("message", |inner| inner.as_object().cloned())?,
-                    &self.local,
-                )?;
-                if inner.verb == "RELAY" || inner.to.as_ref() != Some(&self.local) {
-                    return Err(MessageError::InvalidField("message"));
-                }
-                let (from, id) = inner.dedup_key()?;
-                let is_new =
-                    (from, id) == message.dedup_key()? || !self.seen.contains(&(from, id, None));
-                let result = if is_new {
-                    self.deliver(&inner)
-                } else {
-                    Ok(true)
-                };
-                if is_new && result == Ok(true) {
-                    self.mark_seen((from, id, None));
-                }
-                return result;
-            }
+            "RELAY" => return self.deliver_relayed(message),
             "NACK" => {
                 let id = message
                     .acked_id()
@@ -254,6 +241,29 @@ impl Ptpchat {
         Ok(true)
     }
 
+    /// Processes the message inside a RELAY, like [`deliver`](Self::deliver) (PT-12).
+    fn deliver_relayed(&mut self, message: &Message) -> Result<bool, MessageError> {
+        let inner = Message::from_json(
+            message.required_field("message", |inner| inner.as_object().cloned())?,
+            &self.local,
+        )?;
+        if inner.verb == "RELAY" || inner.to.as_ref() != Some(&self.local) {
+            return Err(MessageError::InvalidField("message"));
+        }
+
+        // A new wrapper must not get an old message past the duplicate filter.
+        let (from, id) = inner.dedup_key()?;
+        if (from, id) != message.dedup_key()? && self.seen.contains(&(from, id, None)) {
+            return Ok(true);
+        }
+
+        let is_processed = self.deliver(&inner)?;
+        if is_processed {
+            self.mark_seen((from, id, None));
+        }
+        Ok(is_processed)
+    }
+
     /// Handles the next hop's acknowledgement of a queued message, after which that neighbour is
     /// responsible for delivering it.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
@@ -261,6 +271,7 @@ impl Ptpchat {
         let Some(index) = self.in_flight.iter().position(is_acked) else {
             return;
         };
+
         self.in_flight[index]
             .unacked
             .retain(|unacked| *unacked != from);
@@ -268,15 +279,9 @@ impl Ptpchat {
             let InFlight {
                 message, source, ..
             } = self.in_flight.remove(index);
-            if let (
-                Message {
-                    verb: "MESSAGE",
-                    id: Some(id),
-                    to: Some(to),
-                    ..
-                },
-                None,
-            ) = (message, source)
+            if source.is_none()
+                && message.verb == "MESSAGE"
+                && let (Some(id), Some(to)) = (message.id, message.to)
             {
                 self.notify(PtpchatEvent::Acked(to, id));
             }
@@ -312,6 +317,7 @@ impl Ptpchat {
             self.handle_undeliverable(&message, entry.source);
             return false;
         }
+
         let mut next = entry.unacked.clone();
         if let Some(to) = &message.to {
             let mut routes: Vec<_> = self
@@ -334,6 +340,7 @@ impl Ptpchat {
                 entry.due_at = now + ROUTE_RETRY_INTERVAL;
                 return true;
             };
+
             // PT-12: on UDP, only RELAY travels beyond a neighbour.
             if *hops > 0 && self.config.transport == ChatTransport::Udp && message.verb != "RELAY" {
                 message.data =
@@ -342,6 +349,7 @@ impl Ptpchat {
             }
             next.push(*next_hop);
         }
+
         if let Some(delay) = message.data.get_mut("delay") {
             *delay = delay.as_u64().unwrap_or(0).saturating_add(seconds).into();
         }
@@ -349,6 +357,8 @@ impl Ptpchat {
             self.send(address, &message);
             entry.sent_to.insert(address);
         }
+
+        // Only relays acknowledge a flooded message.
         entry.unacked.retain(|address| {
             self.neighbours
                 .get(address)
@@ -365,7 +375,9 @@ impl Ptpchat {
         let (Some(id), Some(to)) = (message.id, message.to.clone()) else {
             return;
         };
-        let (from, verb) = (message.from.clone(), message.inner_verb());
+
+        let from = message.from.clone();
+        let verb = message.inner_verb();
         if from.as_ref() != Some(&self.local) && verb != "NACK" {
             let recipient = self.config.transport.format_node_id(&to);
             let data = json!({"msg_id": id.to_string(), "recipient_id": recipient});

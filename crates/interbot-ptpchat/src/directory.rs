@@ -63,10 +63,12 @@ impl Ptpchat {
                 all.insert((name, *is_closed), (false, *members));
             }
         }
+
         for (name, channel) in &self.channels {
             let members = channel.reachable_members(&self.local).len() + 1;
             all.insert((name, channel.is_closed), (true, members));
         }
+
         let summary =
             |((name, is_closed), (is_joined, members)): ((&String, _), _)| ChannelSummary {
                 name: name.clone(),

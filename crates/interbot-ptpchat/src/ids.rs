@@ -47,6 +47,7 @@ impl Guid {
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let within = |open, close| text.strip_prefix(open)?.strip_suffix(close);
+
         let mut digits = String::new();
         if let Some(numbers) = within("{0x", "}}") {
             for (index, number) in numbers.splitn(12, ',').enumerate() {
@@ -68,6 +69,7 @@ impl Guid {
                 bare.to_string()
             };
         }
+
         let is_valid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         u128::from_str_radix(&digits, 16)
             .ok()

@@ -44,6 +44,7 @@ fn message_signing_input(message: &Message) -> Vec<u8> {
     let mut data = message.data.clone();
     data.remove("signature");
     let id = |node: &Option<ChatNode>| node.as_ref().map(|node| node.id.to_string());
+
     let mut all = json!([
         message.verb,
         message.id.map(|id| id.to_string()),
@@ -65,16 +66,16 @@ impl ChatCertificate {
             Guid::from_public_key(verifying_key),
             core::str::from_utf8(name).ok()?,
         )?;
+
         let is_valid = crypto.verify(
             verifying_key,
             &certificate_signing_input(contents),
             signature,
         );
-        let (verifying_key, exchange_key) = (*verifying_key, *exchange_key);
         is_valid.then_some(Self {
             node,
-            verifying_key,
-            exchange_key,
+            verifying_key: *verifying_key,
+            exchange_key: *exchange_key,
             bytes,
         })
     }
@@ -113,19 +114,19 @@ impl LocalKeys {
             &[b"exchange"],
             &mut secret[..],
         );
-        let (signer, verifying_key) = (identity.signer(&*crypto), *identity.id().as_bytes());
+        let signer = identity.signer(&*crypto);
+        let verifying_key = *identity.id().as_bytes();
         let exchange_key = crypto.ephemeral(secret.clone()).public();
+
         let name: String = name
             .chars()
             .filter(char::is_ascii_alphanumeric)
             .take(MAX_NAME_LEN)
             .collect();
         let contents = [&verifying_key, &exchange_key, name.as_bytes()].concat();
-        let bytes = [
-            &signer.sign(&certificate_signing_input(&contents))[..],
-            &contents,
-        ]
-        .concat();
+        let signature = signer.sign(&certificate_signing_input(&contents));
+        let bytes = [&signature[..], &contents].concat();
+
         let node = ChatNode {
             id: Guid::from_public_key(&verifying_key),
             name: name.into(),
@@ -167,14 +168,10 @@ impl LocalKeys {
             &public,
             &to.exchange_key,
         );
+
         let contents = Zeroizing::new([&key.created.0.to_be_bytes()[..], &key.secret[..]].concat());
-        Some(
-            [
-                &public[..],
-                &cipher.encrypt(&XNonce::default(), &contents[..]).ok()?,
-            ]
-            .concat(),
-        )
+        let sealed = cipher.encrypt(&XNonce::default(), &contents[..]).ok()?;
+        Some([&public[..], &sealed].concat())
     }
 
     /// Decrypts another member's chat channel key, which was encrypted to this node's public key.
@@ -184,6 +181,7 @@ impl LocalKeys {
         let shared = self.crypto.ephemeral(self.secret.clone()).agree(public)?;
         let cipher = wrapping_cipher(&shared, public, &self.certificate.exchange_key);
         let contents = Zeroizing::new(cipher.decrypt(&XNonce::default(), sealed).ok()?);
+
         let (created, secret) = contents.split_first_chunk()?;
         Some(ChannelKey::new(
             Zeroizing::new(secret.try_into().ok()?),
@@ -232,6 +230,7 @@ impl ChannelKey {
     pub(super) fn seal(&mut self, plaintext: &[u8], aad: &[u8], random: &mut Random) -> Vec<u8> {
         let mut nonce = XNonce::default();
         random.fill(&mut nonce);
+
         self.send_counter += 1;
         let msg = &[&self.send_counter.to_be_bytes()[..], plaintext].concat();
         let sealed =
@@ -249,6 +248,7 @@ impl ChannelKey {
         let text = XChaCha20Poly1305::new((&*self.secret).into())
             .decrypt(&(*nonce).into(), Payload { msg, aad })
             .ok()?;
+
         let (number, text) = text.split_first_chunk()?;
         self.replay_window
             .insert(u64::from_be_bytes(*number))

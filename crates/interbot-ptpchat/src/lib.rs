@@ -368,6 +368,7 @@ impl Ptpchat {
             trace!(%from, "dropping message over the rate limit");
             return;
         }
+
         let result = Message::decode(json, &self.local).and_then(|message| match message.verb {
             "HELLO" => self.handle_hello(from, &message),
             // PT-7: the first dialect has no node ids in HELLO or CONNECT.
@@ -387,6 +388,7 @@ impl Ptpchat {
             "CONNECT" => self.handle_connect(from, &message),
             _ => self.handle_routed(from, message),
         });
+
         if let Err(error) = result {
             debug!(%from, ?error, len = json.len(), "rejecting message");
             self.notify(PtpchatEvent::MessageRejected(from, error));

@@ -83,6 +83,7 @@ impl Message {
             serde_json::from_slice(json).map_err(|_| MessageError::Malformed)?,
             local,
         )?;
+
         // PT-1: forwarding can lengthen a message, and must not make it exceed a frame.
         let is_short = json.len() <= MAX_MESSAGE_LEN
             || message.verb == "ROUTING"
@@ -126,11 +127,13 @@ impl Message {
             .into_iter()
             .find(|known| known.eq_ignore_ascii_case(verb));
         let verb = verb.ok_or(MessageError::InvalidField("msg_type"))?;
+
         let mut data = match head.remove("msg_data") {
             None | Some(Value::Null) => Object::new(),
             Some(Value::Object(data)) => data,
             _ => return Err(MessageError::InvalidField("msg_data")),
         };
+
         let mut extract = |name| {
             [&mut head, &mut data]
                 .into_iter()
@@ -145,6 +148,7 @@ impl Message {
         });
         let ttl = extract("ttl").unwrap_or(MAX_TTL.into());
         let is_flood = extract("flood").unwrap_or(true.into());
+
         let ttl = ttl
             .as_u64()
             .filter(|ttl| *ttl > 0)
@@ -154,6 +158,7 @@ impl Message {
             .ok_or(MessageError::InvalidField("flood"))?
             && is_flood_verb(verb)
             && to.is_none();
+
         let node = |value: Option<Value>, name| {
             value
                 .map(|value| parse_node(&value).ok_or(MessageError::InvalidField(name)))
@@ -172,13 +177,13 @@ impl Message {
     /// Converts the message to JSON in the dialect of `transport` (PT-2).
     pub(super) fn to_json(&self, transport: ChatTransport) -> Value {
         let id = |node: &Option<ChatNode>| node.as_ref().map(|node| transport.format_node_id(node));
-        let (msg_id, from, to) = (
-            self.id.map(|id| id.to_string()),
-            id(&self.from),
-            id(&self.to),
-        );
-        let (ttl, flood) = (self.ttl, is_flood_verb(self.verb) && self.to.is_none());
+        let msg_id = self.id.map(|id| id.to_string());
+        let from = id(&self.from);
+        let to = id(&self.to);
+        let ttl = self.ttl;
+        let flood = is_flood_verb(self.verb) && self.to.is_none();
         let mut head = json!({"msg_id": msg_id, "target_id": to, "ttl": ttl, "flood": flood});
+
         if transport == ChatTransport::Tcp {
             head["sender_id"] = from.into();
             head["msg_data"] = self.data.clone().into();
@@ -193,6 +198,7 @@ impl Message {
             data.extend(self.data.clone());
             head = json!({"msg_data": data});
         }
+
         head["msg_type"] = self.verb.into();
         head
     }
@@ -321,10 +327,12 @@ pub(super) fn parse_partial_address(value: &Value) -> Option<(Option<IpAddr>, Op
             Some(address.port()).filter(|port| *port != 0),
         ));
     }
+
     let text = text.strip_suffix(':').unwrap_or(text);
     if let Ok(ip) = text.parse() {
         return Some((Some(ip), None));
     }
+
     let port = text.strip_prefix(':').unwrap_or(text);
     let port = if port.is_empty() {
         None

@@ -90,6 +90,7 @@ impl Ptpchat {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else {
             return;
         };
+
         let mut buffer = core::mem::take(&mut neighbour.read_buffer);
         buffer.extend_from_slice(bytes);
         let mut rest = &buffer[..];
@@ -101,6 +102,7 @@ impl Ptpchat {
                 self.remove_neighbour(peer);
                 return self.run_timers();
             }
+
             let Some((frame, after)) = after.split_at_checked(length) else {
                 break;
             };
@@ -111,6 +113,7 @@ impl Ptpchat {
                 neighbour.expires_at = Some(self.now.instant + NEIGHBOUR_TIMEOUT);
             }
         }
+
         if let Some(neighbour) = self.neighbours.get_mut(&peer) {
             neighbour.read_buffer = rest.to_vec();
         }
@@ -133,6 +136,7 @@ impl Ptpchat {
             debug!(%peer_address, "refusing neighbour because the limit is reached");
             return self.disconnect(peer_address);
         }
+
         let now = self.now.instant;
         let neighbour = ChatNeighbour {
             node: None,
@@ -174,6 +178,7 @@ impl Ptpchat {
         if hello.from.as_ref() == Some(&self.local) {
             return Ok(());
         }
+
         if is_udp && !self.neighbours.contains_key(&from) {
             self.add_neighbour(from);
         }
@@ -184,6 +189,7 @@ impl Ptpchat {
         // PT-5: on TCP, only relays are known to send keepalives.
         neighbour.expires_at =
             Some(self.now.instant + NEIGHBOUR_TIMEOUT).filter(|_| is_udp || relays);
+
         if let Some(node) = hello
             .from
             .clone()
@@ -205,6 +211,7 @@ impl Ptpchat {
         if now < self.next_hello {
             return;
         }
+
         let is_expired = |neighbour: &ChatNeighbour| {
             neighbour.expires_at.is_some_and(|deadline| deadline <= now)
         };
@@ -218,6 +225,7 @@ impl Ptpchat {
             debug!(%peer, "removing neighbour after keepalive timeout");
             self.remove_neighbour(peer);
         }
+
         self.dials
             .retain(|_, until| until.is_none_or(|until| now < until));
         let neighbours: Vec<_> = self.neighbours.keys().copied().collect();
@@ -230,6 +238,7 @@ impl Ptpchat {
         for address in missing {
             self.contact(address);
         }
+
         for address in neighbours {
             match self.config.transport {
                 ChatTransport::Udp => self.send_hello(address),
@@ -305,6 +314,7 @@ impl Ptpchat {
                     .collect(),
             )
         })?;
+
         let Some(neighbour) = self.neighbours.get_mut(&from) else {
             return Ok(());
         };
@@ -364,6 +374,7 @@ impl Ptpchat {
                 *known = route.min(*known);
             }
         }
+
         best.remove(&self.local);
         let mut routes: Vec<_> = best
             .into_iter()
@@ -388,10 +399,12 @@ impl Ptpchat {
     /// If the routing timer is due, advertises routes to all neighbours and looks for a new
     /// neighbour (PT-6).
     pub(super) fn send_routing(&mut self) {
-        let (now, transport) = (self.now.instant, self.config.transport);
+        let now = self.now.instant;
+        let transport = self.config.transport;
         if now < self.next_routing {
             return;
         }
+
         for peer_address in self.neighbours.keys().copied().collect::<Vec<_>>() {
             let entry = |(node, hops, address): Route| {
                 let mut entry = json!({"node_id": transport.format_node_id(&node), "ttl": hops});
@@ -407,6 +420,7 @@ impl Ptpchat {
                 .collect();
             self.send_to_neighbour(peer_address, "ROUTING", json!({"nodes": nodes}));
         }
+
         self.last_routing = now;
         self.next_routing = now + self.random_duration(ROUTING_INTERVAL_MS);
         self.discover_neighbour();

@@ -64,6 +64,7 @@ impl Chat {
         for address in self.dials.iter().flat_map(|dial| &dial.addresses) {
             self.node.dial(self.clock.now(), *address);
         }
+
         let ChatNode { id, name } = self.node.local_node();
         let fields = json!({"node_id": id.to_string(), "address": address.to_string()});
         let text = format!("listening on {address} as {name} ({id}); type /help for the commands");
@@ -76,6 +77,7 @@ impl Chat {
             input = self.net.next() => Some(input),
             () = self.clock.sleep_until(self.node.wake_at()) => None,
         };
+
         let now = self.clock.now();
         match input {
             Some(Input::Datagram(from, bytes)) => self.node.handle_datagram(now, from, &bytes),
@@ -100,6 +102,7 @@ impl Chat {
                 PtpchatAction::Notify(event) => self.handle_event(event)?,
             }
         }
+
         for index in 0..self.dials.len() {
             if self.dials[index].has_timed_out(&self.node) {
                 let target = &self.dials[index].target;
@@ -168,6 +171,7 @@ impl Chat {
                     .into_iter()
                     .map(|file| self.keep_attachment(file, &mut lines))
                     .collect();
+
                 let fields = json!({
                     "channel": channel,
                     "from": from.id.to_string(),
@@ -209,12 +213,14 @@ impl Chat {
                     .collect()
             }
         };
+
         let ids: Vec<String> = members.iter().map(|node| node.id.to_string()).collect();
         self.emit(
             "channel",
             json!({"channel": channel, "members": ids}),
             lines,
         )?;
+
         if members.len() > 1 {
             let drafts: Vec<_> = self
                 .held
@@ -233,13 +239,16 @@ impl Chat {
             self.admit(&channel, &node);
             return Ok(());
         }
-        let (id, name) = (node.id.to_string(), display_name(&node));
+
+        let id = node.id.to_string();
+        let name = display_name(&node);
         let text = format!("{name} asks to join {channel}; type /admit {id} to accept");
         let fields = json!({"channel": channel, "node_id": id, "name": &*node.name});
         let request = (channel, node);
         if self.join_requests.contains(&request) {
             return Ok(());
         }
+
         self.join_requests.push_back(request);
         if self.join_requests.len() > MAX_PENDING {
             self.join_requests.pop_front();
@@ -253,12 +262,16 @@ impl Chat {
             .attachments
             .last_key_value()
             .map_or(1, |(last, _)| last + 1);
-        let (name, media_type, len) = (file.name(), file.media_type(), file.data().len());
+
+        let name = file.name();
+        let media_type = file.media_type();
+        let len = file.data().len();
         lines.push(format!(
             "  attached: {name} ({media_type}, {len} bytes); type /save {number}"
         ));
         let data = base64::prelude::BASE64_STANDARD.encode(file.data());
         let fields = json!({"number": number, "name": name, "type": media_type, "base64": data});
+
         self.attachments.insert(number, file);
         if self.attachments.len() > MAX_PENDING {
             self.attachments.pop_first();
@@ -279,6 +292,7 @@ impl Chat {
             fields["event"] = event.into();
             return writeln!(out, "{fields}");
         }
+
         for line in lines {
             writeln!(out, "{}", line.replace(char::is_control, "\u{fffd}"))?;
         }

@@ -21,8 +21,18 @@ const HELP: &str = "\
 /quit             leave all channels and exit
 //TEXT            send a message that starts with /";
 
-/// The response to a line: the name of an event, its JSON fields, and its text.
-pub(crate) type Reply = Option<(&'static str, Value, Vec<String>)>;
+/// The response to a line.
+pub(crate) enum Reply {
+    /// Nothing is printed. Events may follow.
+    Silent,
+    Event {
+        name: &'static str,
+        /// The output with `--json`.
+        fields: Value,
+        /// The output without it.
+        lines: Vec<String>,
+    },
+}
 
 fn invalid(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidArgument, message)
@@ -37,7 +47,7 @@ impl Chat {
                 let (name, argument) = command.split_once(' ').unwrap_or((command, ""));
                 self.execute(name, argument.trim())
             }
-            None if line.trim().is_empty() => Ok(None),
+            None if line.trim().is_empty() => Ok(Reply::Silent),
             None => self.send_to_current(line, Vec::new()),
         };
         self.report(result)
@@ -45,8 +55,12 @@ impl Chat {
 
     pub(crate) fn report(&self, result: Result<Reply, Error>) -> io::Result<()> {
         match result {
-            Ok(None) => Ok(()),
-            Ok(Some((event, fields, lines))) => self.emit(event, fields, lines),
+            Ok(Reply::Silent) => Ok(()),
+            Ok(Reply::Event {
+                name,
+                fields,
+                lines,
+            }) => self.emit(name, fields, lines),
             Err(error) => {
                 let fields = json!({"why": error.message, "hint": error.hint});
                 self.emit(
@@ -60,38 +74,20 @@ impl Chat {
 
     fn execute(&mut self, command: &str, argument: &str) -> Result<Reply, Error> {
         match command {
-            "help" => Ok(Some((
-                "help",
-                json!({"text": HELP}),
-                HELP.lines().map(Into::into).collect(),
-            ))),
+            "help" => Ok(Reply::Event {
+                name: "help",
+                fields: json!({"text": HELP}),
+                lines: HELP.lines().map(Into::into).collect(),
+            }),
             "join" => self.join(argument),
-            "leave" => {
-                let channel = if argument.is_empty() {
-                    self.current()?
-                } else {
-                    argument.into()
-                };
-                if !self.leave(&channel) {
-                    return Err(
-                        invalid(format!("{channel} is not joined")).with_hint("see /channels")
-                    );
-                }
-                let mut lines = vec![format!("left {channel}")];
-                lines.extend(
-                    self.joined
-                        .last()
-                        .map(|current| format!("messages go to {current}")),
-                );
-                Ok(Some(("left", json!({"channel": channel}), lines)))
-            }
+            "leave" => self.leave_named_or_current(argument),
             "channels" => Ok(list_channels(&self.node.channels())),
             "attach" => self.send_to_current("", vec![read_attachment(Path::new(argument))?]),
             "save" => self.save(argument),
             "admit" => self.admit_requested(argument),
             "quit" => {
                 self.is_quitting = true;
-                Ok(None)
+                Ok(Reply::Silent)
             }
             _ => Err(invalid(format!("unknown command /{command}")).with_hint("type /help")),
         }
@@ -111,10 +107,40 @@ impl Chat {
                 .join(self.clock.now(), channel, self.args.closed)
                 .map_err(invalid)?;
         }
+
         self.joined.retain(|joined| joined != channel);
         self.joined.push(channel.into());
-        let lines = vec![format!("messages go to {channel}")];
-        Ok(is_joined.then(|| ("switched", json!({"channel": channel}), lines)))
+        if !is_joined {
+            return Ok(Reply::Silent);
+        }
+        Ok(Reply::Event {
+            name: "switched",
+            fields: json!({"channel": channel}),
+            lines: vec![format!("messages go to {channel}")],
+        })
+    }
+
+    fn leave_named_or_current(&mut self, argument: &str) -> Result<Reply, Error> {
+        let channel = if argument.is_empty() {
+            self.current()?
+        } else {
+            argument.into()
+        };
+        if !self.leave(&channel) {
+            return Err(invalid(format!("{channel} is not joined")).with_hint("see /channels"));
+        }
+
+        let mut lines = vec![format!("left {channel}")];
+        lines.extend(
+            self.joined
+                .last()
+                .map(|current| format!("messages go to {current}")),
+        );
+        Ok(Reply::Event {
+            name: "left",
+            fields: json!({"channel": channel}),
+            lines,
+        })
     }
 
     fn send_to_current(
@@ -140,8 +166,9 @@ impl Chat {
             .node
             .send_message(self.clock.now(), channel, text, attachments);
         if !copies.map_err(invalid)?.is_empty() {
-            return Ok(None);
+            return Ok(Reply::Silent);
         }
+
         let is_alone = |summary: &ChannelSummary| {
             summary.is_joined && summary.name == *channel && summary.members == 1
         };
@@ -151,10 +178,15 @@ impl Chat {
                 "too many messages are waiting to be sent",
             ));
         }
+
         let line = format!("no other member of {channel} is reachable; the message waits for one");
-        let reply = ("held", json!({"channel": channel}), vec![line]);
+        let reply = Reply::Event {
+            name: "held",
+            fields: json!({"channel": channel}),
+            lines: vec![line],
+        };
         self.held.push(draft);
-        Ok(Some(reply))
+        Ok(reply)
     }
 
     fn save(&self, argument: &str) -> Result<Reply, Error> {
@@ -167,6 +199,7 @@ impl Chat {
             invalid(format!("no attachment has the number {number:?}"))
                 .with_hint(format!("only the latest {MAX_PENDING} are kept"))
         })?;
+
         let path = if path.is_empty() {
             file.name()
         } else {
@@ -178,11 +211,12 @@ impl Chat {
                 io_error(format!("cannot save {path}: {error}"))
                     .with_hint(format!("name another file: /save {number} FILE"))
             })?;
-        Ok(Some((
-            "saved",
-            json!({"path": path}),
-            vec![format!("saved {path}")],
-        )))
+
+        Ok(Reply::Event {
+            name: "saved",
+            fields: json!({"path": path}),
+            lines: vec![format!("saved {path}")],
+        })
     }
 
     /// Admits the node with this id or name, if it is the only such node that has asked to join.
@@ -194,6 +228,7 @@ impl Chat {
             .filter(|(_, node)| is_target(node))
             .cloned()
             .collect();
+
         let Some((_, first)) = requests.first() else {
             return Err(invalid("no node with that name or id has asked to join"));
         };
@@ -202,16 +237,18 @@ impl Chat {
                 invalid(format!("several nodes are named {target}")).with_hint("use the id")
             );
         }
+
         self.join_requests.retain(|(_, node)| node != first);
         for (channel, node) in &requests {
             self.admit(channel, node);
         }
-        Ok(None)
+        Ok(Reply::Silent)
     }
 }
 
 fn list_channels(channels: &[ChannelSummary]) -> Reply {
-    let (mut list, mut lines) = (Vec::new(), Vec::new());
+    let mut list = Vec::new();
+    let mut lines = Vec::new();
     for ChannelSummary {
         name,
         is_closed,
@@ -231,7 +268,12 @@ fn list_channels(channels: &[ChannelSummary]) -> Reply {
     if lines.is_empty() {
         lines.push("no channel is known; create one with /join CHANNEL".into());
     }
-    Some(("channels", json!({"channels": list}), lines))
+
+    Reply::Event {
+        name: "channels",
+        fields: json!({"channels": list}),
+        lines,
+    }
 }
 
 /// Reads a file to attach, without reading more of it than fits into a message.
@@ -246,6 +288,7 @@ fn read_attachment(path: &Path) -> Result<Attachment, Error> {
             .read_to_end(&mut data)
     });
     read.map_err(|error| io_error(format!("cannot read {}: {error}", path.display())))?;
+
     if data.len() > MAX_ATTACHMENT_BYTES {
         let message = format!(
             "{} is larger than {MAX_ATTACHMENT_BYTES} bytes",
@@ -253,6 +296,7 @@ fn read_attachment(path: &Path) -> Result<Attachment, Error> {
         );
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
+
     let media_type = mime_guess::from_path(path).first_raw().unwrap_or_default();
     Ok(Attachment::new(&path.to_string_lossy(), media_type, data))
 }

@@ -47,6 +47,7 @@ pub(crate) async fn resolve(targets: &[String], local: SocketAddr) -> Result<Vec
         let found = tokio::net::lookup_host(target).await.map_err(|error| {
             invalid(&error).with_hint("write HOST:PORT, such as chat.example.org:9001")
         })?;
+
         let addresses: Vec<_> = found
             .filter(|found| found.is_ipv4() == local.is_ipv4())
             .collect();
@@ -54,6 +55,7 @@ pub(crate) async fn resolve(targets: &[String], local: SocketAddr) -> Result<Vec
             let reason = format!("it has no address in the family of {}", local.ip());
             return Err(invalid(&reason).with_hint("change --listen to the other IP version"));
         }
+
         dials.push(Dial {
             target: target.clone(),
             addresses,

@@ -93,6 +93,7 @@ fn random_seed() -> Result<[u8; 32], Error> {
 fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
     let new = Identity::from_seed(random_seed()?);
     let Some(file) = file else { return Ok(new) };
+
     let mut options = File::options();
     options.write(true).create_new(true);
     #[cfg(unix)]
@@ -112,6 +113,7 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
             .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
         Err(error) => Err(error),
     };
+
     identity.map_err(|error| {
         io_error(format!(
             "cannot read or create key file {}: {error}",
@@ -124,6 +126,7 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
 async fn run(args: Args) -> Result<(), Error> {
     let identity = load_identity(args.key.as_deref())?;
     let dials = dials::resolve(&args.dial, args.listen).await?;
+
     let (transport, net) = match args.transport {
         Transport::Udp => (ChatTransport::Udp, Net::udp(args.listen).await),
         Transport::Tcp => (ChatTransport::Tcp, Net::tcp(args.listen).await),
@@ -133,6 +136,7 @@ async fn run(args: Args) -> Result<(), Error> {
             .with_hint("choose another address with --listen")
     })?;
     let address = net.local_addr().map_err(io_error)?;
+
     let mut config = PtpchatConfig::new(transport, &args.name);
     config.target_neighbours = TARGET_NEIGHBOURS;
     config.port = Some(address.port());
@@ -144,10 +148,12 @@ async fn run(args: Args) -> Result<(), Error> {
         random_seed()?,
         clock.now(),
     );
+
     if let Some(channel) = &args.join {
         node.join(clock.now(), channel, args.closed)
             .map_err(|error| Error::new(ErrorKind::InvalidArgument, error).context("--join"))?;
     }
+
     let chat = Chat::new(args, node, net, clock, dials);
     converse(chat, address)
         .await
@@ -157,6 +163,7 @@ async fn run(args: Args) -> Result<(), Error> {
 /// Runs the chat until the user quits, and then leaves all channels.
 async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
     chat.start(address)?;
+
     let (line_sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
         for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
@@ -168,6 +175,7 @@ async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
             }
         }
     });
+
     // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     while !chat.is_quitting {
@@ -178,6 +186,7 @@ async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
             _ = &mut interrupt => break,
         }
     }
+
     chat.leave_all();
     let end = tokio::time::Instant::now() + SHUTDOWN_GRACE;
     loop {

@@ -149,7 +149,8 @@ impl Net {
     /// Opens a TCP stream, unless one is open or being dialled.
     pub(crate) fn connect(&mut self, to: SocketAddr) {
         let Self::Tcp(streams) = self else { return };
-        let (local_addr, event_sender) = (streams.local_addr, streams.event_sender.clone());
+        let local_addr = streams.local_addr;
+        let event_sender = streams.event_sender.clone();
         if !streams.open.contains_key(&to) && streams.dialling.insert(to) {
             tokio::spawn(async move {
                 let stream = timeout(CONNECT_TIMEOUT, connect(local_addr, to))
@@ -176,6 +177,7 @@ impl Streams {
             Some(event) = self.events.recv() => event,
             Ok((stream, peer)) = self.listener.accept() => return self.open(peer, stream),
         };
+
         match event {
             StreamEvent::Dialled(peer, stream) => {
                 self.dialling.remove(&peer);
@@ -200,6 +202,7 @@ impl Streams {
         if self.open.contains_key(&peer) {
             return None;
         }
+
         self.last_id += 1;
         let id = self.last_id;
         let (queue, messages) = channel(SEND_QUEUE_CAPACITY);
@@ -241,6 +244,7 @@ async fn run_stream(
             }
         }
     };
+
     let writing = async {
         while let Some(message) = messages.recv().await {
             if to.write_all(&message).await.is_err() {
@@ -248,6 +252,7 @@ async fn run_stream(
             }
         }
     };
+
     tokio::select! {
         () = reading => {}
         () = writing => {}
