@@ -196,7 +196,7 @@ impl Ptpchat {
         }
 
         let mut channel = Channel {
-            id: self.new_id(),
+            id: Guid::for_channel(name, is_closed),
             is_closed,
             members: BTreeMap::new(),
             key: ChannelKey::new(self.random.secret(), self.now.wall),

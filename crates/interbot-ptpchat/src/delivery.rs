@@ -347,6 +347,13 @@ impl Ptpchat {
                     object(json!({"message": message.to_json(ChatTransport::Udp), "delay": 0}));
                 message.verb = "RELAY";
             }
+
+            // The first dialect does not define RELAY, so the last hop removes it.
+            if !self.neighbours[next_hop].relays
+                && let Some(text) = message.relayed_text()
+            {
+                message = text;
+            }
             next.push(*next_hop);
         }
 

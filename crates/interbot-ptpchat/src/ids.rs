@@ -39,6 +39,21 @@ impl Guid {
         )
     }
 
+    /// Derives the initial id of a channel (PT-15).
+    ///
+    /// The smallest id wins when channels merge, but a node of the first dialect never changes its
+    /// own. So this id is the same at all nodes, and larger than nearly every random one.
+    pub(super) fn for_channel(name: &str, is_closed: bool) -> Self {
+        let hash = sha256(&[
+            b"interbot ptpchat channel\0",
+            &[u8::from(is_closed)],
+            name.as_bytes(),
+        ]);
+        let mut bytes = [0xff; 16];
+        bytes[4..].copy_from_slice(&hash[..12]);
+        Self::from_random(bytes)
+    }
+
     /// Parses a GUID in any of the five .NET formats: `N` (digits), `D` (hyphens), `B` (braces),
     /// `P` (parentheses) or `X` (hexadecimal fields).
     ///

@@ -3,7 +3,7 @@
 //!
 //! [`Ptpchat`] is the state machine of one node. It finds routes by distance-vector routing,
 //! forwards messages hop by hop, traverses NATs by hole punching, and encrypts closed channels with
-//! sender keys. The [specification](spec) defines the rules that comments cite as PT-1 to PT-25.
+//! sender keys. The [specification](spec) defines the rules that comments cite as PT-1 to PT-26.
 //! "The draft" is ptpchat's ancestor, draft-strauss-p2p-chat-08.
 //!
 //! The host passes network events to the `handle_` methods. After each call it executes the actions
@@ -182,7 +182,7 @@ pub enum PtpchatAction {
 #[non_exhaustive]
 pub enum PtpchatEvent {
     /// A node became a directly connected neighbour. The string is that node's self-reported
-    /// software version.
+    /// software version, or empty if it reports none.
     NeighbourUp(ChatNode, String),
     /// A neighbour timed out or closed its stream.
     NeighbourDown(ChatNode),
@@ -360,9 +360,9 @@ impl Ptpchat {
 
     /// Decodes a message and dispatches it by its type, which ptpchat calls its verb.
     fn dispatch_message(&mut self, from: SocketAddr, json: &[u8]) {
-        let (is_known, limiter) = match self.neighbours.get_mut(&from) {
-            Some(neighbour) => (neighbour.node.is_some(), &mut neighbour.message_limiter),
-            None => (false, &mut self.unknown_source_limiter),
+        let limiter = match self.neighbours.get_mut(&from) {
+            Some(neighbour) => &mut neighbour.message_limiter,
+            None => &mut self.unknown_source_limiter,
         };
         if !limiter.try_consume(self.now.instant) {
             trace!(%from, "dropping message over the rate limit");
@@ -375,11 +375,27 @@ impl Ptpchat {
             "CONNECT" if !message.data.keys().any(|key| key.ends_with("_node_id")) => {
                 self.handle_connect_by_address(from, &message)
             }
-            // PT-4: nothing else is accepted from an address that has not identified itself.
-            _ if !is_known => {
-                trace!(%from, verb = message.verb, "dropping message from unknown sender");
-                Ok(())
-            }
+            _ => self.dispatch_from_neighbour(from, message),
+        });
+
+        if let Err(error) = result {
+            debug!(%from, ?error, len = json.len(), "rejecting message");
+            self.notify(PtpchatEvent::MessageRejected(from, error));
+        }
+    }
+
+    /// Dispatches a message that only a neighbour with an id may send (PT-4).
+    fn dispatch_from_neighbour(
+        &mut self,
+        from: SocketAddr,
+        message: Message,
+    ) -> Result<(), MessageError> {
+        if !self.identify_sender(from, &message) {
+            trace!(%from, verb = message.verb, "dropping message from unknown sender");
+            return Ok(());
+        }
+
+        match message.verb {
             "ACK" => {
                 self.handle_ack(from, message.acked_id());
                 Ok(())
@@ -387,11 +403,6 @@ impl Ptpchat {
             "ROUTING" => self.handle_routing(from, &message),
             "CONNECT" => self.handle_connect(from, &message),
             _ => self.handle_routed(from, message),
-        });
-
-        if let Err(error) = result {
-            debug!(%from, ?error, len = json.len(), "rejecting message");
-            self.notify(PtpchatEvent::MessageRejected(from, error));
         }
     }
 
@@ -421,7 +432,7 @@ impl Ptpchat {
         }
     }
 
-    /// Generates a random id for a message or a channel.
+    /// Generates a random id for a message.
     fn new_id(&mut self) -> Guid {
         let mut id = [0; 16];
         self.random.fill(&mut id);

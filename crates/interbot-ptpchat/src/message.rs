@@ -105,6 +105,14 @@ impl Message {
             .unwrap_or(self.verb)
     }
 
+    /// Returns the MESSAGE inside a RELAY, if it has the same id, originator and recipient.
+    pub(super) fn relayed_text(&self) -> Option<Self> {
+        let wrapped = self.data.get("message").filter(|_| self.verb == "RELAY")?;
+        let inner = Self::from_json(wrapped.as_object()?.clone(), self.to.as_ref()?).ok()?;
+        let has_same_header = inner.id == self.id && inner.from == self.from && inner.to == self.to;
+        (inner.verb == "MESSAGE" && has_same_header).then_some(inner)
+    }
+
     /// Returns `true` for a MESSAGE with a list of attachments, and for a RELAY that wraps one.
     fn has_attachments(&self) -> bool {
         let list = match self.verb {

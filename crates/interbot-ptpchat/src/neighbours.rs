@@ -1,7 +1,7 @@
 //! Neighbour management, TCP framing, and distance-vector routing (PT-4 to PT-6).
 
 use alloc::collections::BTreeMap;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -41,8 +41,10 @@ pub(super) type Route = (ChatNode, u8, Option<SocketAddr>);
 
 /// The state of one neighbour.
 pub(super) struct ChatNeighbour {
-    /// The neighbour's identity, or `None` until it has sent a HELLO with a node id.
+    /// The neighbour's identity, or `None` until it has sent its node id.
     pub(super) node: Option<ChatNode>,
+    /// Whether no HELLO of the neighbour had a node id, so that other verbs must supply it (PT-26).
+    is_anonymous: bool,
     /// Whether the neighbour forwards messages for other nodes, which ptpchat's reference
     /// implementation does not.
     pub(super) relays: bool,
@@ -67,12 +69,14 @@ impl Ptpchat {
         self.run_timers();
     }
 
-    /// Returns `true` if the node at `address` is a neighbour and has identified itself.
+    /// Returns `true` if the node at `address` is a neighbour and has sent HELLO.
     #[must_use]
     pub fn is_connected(&self, address: SocketAddr) -> bool {
+        // On UDP, only a HELLO creates a neighbour.
+        let is_udp = self.config.transport == ChatTransport::Udp;
         self.neighbours
             .get(&address)
-            .is_some_and(|neighbour| neighbour.node.is_some())
+            .is_some_and(|neighbour| is_udp || neighbour.node.is_some())
     }
 
     /// Handles a new TCP stream, inbound or outbound.
@@ -140,6 +144,7 @@ impl Ptpchat {
         let now = self.now.instant;
         let neighbour = ChatNeighbour {
             node: None,
+            is_anonymous: true,
             relays: false,
             message_limiter: TokenBucket::new(MESSAGE_RATE, now),
             rendezvous_limiter: TokenBucket::new(RENDEZVOUS_RATE, now),
@@ -181,27 +186,88 @@ impl Ptpchat {
 
         if is_udp && !self.neighbours.contains_key(&from) {
             self.add_neighbour(from);
+            // An anonymous neighbour may send nothing else until it hears of a channel.
+            if hello.from.is_none() && self.neighbours.contains_key(&from) {
+                self.schedule_announce(None);
+            }
         }
         let Some(neighbour) = self.neighbours.get_mut(&from) else {
             return Ok(());
         };
-        neighbour.relays = relays;
+        neighbour.is_anonymous &= hello.from.is_none();
+        neighbour.relays = relays && !neighbour.is_anonymous;
         // PT-5: on TCP, only relays are known to send keepalives.
         neighbour.expires_at =
             Some(self.now.instant + NEIGHBOUR_TIMEOUT).filter(|_| is_udp || relays);
 
-        if let Some(node) = hello
-            .from
-            .clone()
-            .filter(|node| neighbour.node.as_ref() != Some(node))
-        {
-            if let Some(previous) = neighbour.node.replace(node.clone()) {
-                self.notify(PtpchatEvent::NeighbourDown(previous));
-            }
-            self.notify(PtpchatEvent::NeighbourUp(node, version));
-            self.handle_topology_change();
+        if let Some(node) = &hello.from {
+            self.set_neighbour_id(from, node, version);
         }
         Ok(())
+    }
+
+    fn set_neighbour_id(&mut self, address: SocketAddr, node: &ChatNode, version: String) {
+        let Some(neighbour) = self.neighbours.get_mut(&address) else {
+            return;
+        };
+        if neighbour.node.as_ref() == Some(node) {
+            return;
+        }
+
+        if let Some(previous) = neighbour.node.replace(node.clone()) {
+            self.notify(PtpchatEvent::NeighbourDown(previous));
+        }
+        self.notify(PtpchatEvent::NeighbourUp(node.clone(), version));
+        self.handle_topology_change();
+    }
+
+    /// Returns whether `message` comes from an identified neighbour. An anonymous one takes its id
+    /// from the message, and speaks for no other node (PT-26).
+    pub(super) fn identify_sender(&mut self, address: SocketAddr, message: &Message) -> bool {
+        let Some(neighbour) = self.neighbours.get(&address) else {
+            return false;
+        };
+        if !neighbour.is_anonymous {
+            return true;
+        }
+        if self.config.transport == ChatTransport::Tcp || message.verb == "RELAY" {
+            return false;
+        }
+
+        match &message.from {
+            None => neighbour.node.is_some(),
+            Some(node) if neighbour.node.as_ref() == Some(node) => true,
+            Some(node) if self.is_id_taken(node, address) => false,
+            Some(node) => {
+                self.set_neighbour_id(address, node, String::new());
+                true
+            }
+        }
+    }
+
+    /// Returns whether `node` is known to be another node than the anonymous one at `address`.
+    fn is_id_taken(&self, node: &ChatNode, address: SocketAddr) -> bool {
+        // A node that signs has its id in HELLO. The certificate cache can be flushed by a flood, so
+        // the members of closed channels are checked too.
+        let signs = *node == self.local
+            || self.certificates.get(&node.id).is_some_and(Result::is_ok)
+            || self
+                .channels
+                .values()
+                .any(|channel| channel.is_closed && channel.members.contains_key(node));
+        if signs {
+            return true;
+        }
+
+        match self.routes_to(node).min() {
+            None => false,
+            Some((0, ..)) => true,
+            // The node may be a neighbour of a relay as well, which then reports this address.
+            Some((.., relay)) => {
+                let (.., observed) = &self.neighbours[&relay].routes[&node.id];
+                *observed != Some(address)
+            }
+        }
     }
 
     /// If the keepalive timer is due, removes expired neighbours, retries dials, and sends

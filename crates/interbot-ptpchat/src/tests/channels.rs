@@ -145,6 +145,9 @@ fn channels_with_same_name_merge_after_partition() {
         for index in 0..4 {
             net.with_node(index, |node, now| node.join(now, "tea", false))
                 .unwrap();
+            // Other implementations choose the id at random.
+            let node = &mut net.nodes[index];
+            node.channels.get_mut("tea").unwrap().id = node.new_id();
         }
         net.run(5_000);
         let ids = |net: &ChatNetwork| {
