@@ -50,16 +50,19 @@ impl InboundSessions {
 impl Microblog {
     /// Serves a request, or passes a reply to [`handle_reply`](Self::handle_reply).
     pub(super) fn dispatch_datagram(&mut self, from: SocketAddr, datagram: &BlogDatagram<'_>) {
-        let (id, now) = (datagram.id, self.now.instant);
+        let id = datagram.id;
+        let now = self.now.instant;
         if datagram.message.kind() >= 128
             && !matches!(datagram.message, BlogMessage::NatTraversalServer(_))
         {
             return self.handle_reply(from, datagram);
         }
+
         if self.outbox.len() >= MAX_QUEUED_ACTIONS {
             debug!(%from, "dropping request because the action queue is full");
             return;
         }
+
         let has_session = self.sessions.is_open(now, &from);
         // `GetDatum` within a session is not rate limited. Every other request costs a signature or
         // comes from outside a session.
@@ -68,6 +71,7 @@ impl Microblog {
             debug!(%from, "dropping request that exceeds the rate limit");
             return;
         }
+
         let (to, bytes) = match datagram.message {
             BlogMessage::Hello { name, .. } => {
                 self.retry_followed_soon(name);
@@ -116,7 +120,9 @@ impl Microblog {
             }
             return;
         };
-        let (destination, kind) = (pending.destination.clone(), pending.kind);
+
+        let destination = pending.destination.clone();
+        let kind = pending.kind;
         let is_valid_reply = match (kind, datagram.message) {
             (RequestKind::Hello, BlogMessage::HelloReply { .. })
             | (RequestKind::Root, BlogMessage::Root(_)) => {
@@ -138,6 +144,7 @@ impl Microblog {
             debug!(%from, ?kind, "dropping reply with a wrong type, hash or signature");
             return;
         }
+
         self.requests.remove(datagram.id);
         match destination {
             Destination::Server => self.server.handle_hello_reply(self.now.instant, from),
@@ -157,6 +164,7 @@ impl Microblog {
         let is_trusted = key.is_none_or(|key| {
             datagram.is_signed_by(key) || !is_signed && self.config.accepts_unsigned
         });
+
         if !is_trusted
             && !is_signed
             && let Destination::Peer(name) = destination

@@ -146,12 +146,14 @@ impl Microblog {
         if followed.in_flight > 0 || followed.session.is_some() {
             return;
         }
+
         let listing = response
             .filter(|(status, _)| *status == 200)
             .and_then(|(_, body)| read_peer(body));
         let Some(listing) = listing else {
             return self.schedule_poll(name, BlogPeerState::Unlisted);
         };
+
         followed.key = listing.key;
         for address in listing.addresses {
             self.request_from_peer(name, address, RequestKind::Hello);
@@ -180,6 +182,7 @@ impl Microblog {
         };
         followed.in_flight -= 1;
         followed.window = (followed.window + 1).min(MAX_WINDOW);
+
         match (kind, message) {
             (RequestKind::Hello, _) => {
                 // MB-3: cancel the `Hello` requests to the peer's other addresses.
@@ -233,6 +236,7 @@ impl Microblog {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
+
         loop {
             match followed.reader.next() {
                 Ok(Some((visited, item))) => {
@@ -257,6 +261,7 @@ impl Microblog {
                 }
             }
         }
+
         let Some((address, _)) = followed.session else {
             return;
         };
@@ -295,6 +300,7 @@ impl Microblog {
         if let Some(followed) = self.followed.get_mut(name) {
             followed.window = (followed.window / 2).max(1);
         }
+
         // MB-9: the request may have been dropped by the peer's NAT.
         if let (RequestKind::Hello | RequestKind::Root, Some(server)) =
             (kind, self.server.address())
@@ -332,6 +338,7 @@ impl Microblog {
         else {
             return;
         };
+
         let is_new = !self.requests.has_pending_hello(from)
             && self.signature_limit.try_consume(self.now.instant);
         if is_new && datagram.is_signed_by(key) {
@@ -348,6 +355,7 @@ impl Microblog {
         if let RequestKind::Datum(hash) = kind {
             followed.reader.cancel(&hash);
         }
+
         // A `Hello` to another address of the peer may still succeed.
         if kind != RequestKind::Hello || followed.in_flight == 0 {
             debug!(peer = %name, ?kind, "closing session after a request timed out");
@@ -370,6 +378,7 @@ impl Microblog {
                 followed.reader.cancel(&hash);
             }
         }
+
         followed.session = None;
         followed.in_flight = 0;
         followed.due = None;
@@ -383,6 +392,7 @@ impl Microblog {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
+
         let mut delay = poll_interval;
         if followed.session.is_none() {
             delay = backoff::delay(
@@ -393,6 +403,7 @@ impl Microblog {
             );
             followed.failures += 1;
         }
+
         followed.due = Some(now + delay);
         self.set_peer_state(name, state);
     }

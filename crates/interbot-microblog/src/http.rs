@@ -106,6 +106,7 @@ fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
         let is_usable = !ip.is_unspecified() && !ip.is_multicast() && ip != IpAddr::from([255; 4]);
         is_usable.then(|| SocketAddr::new(ip, port))
     };
+
     let mut addresses: Vec<SocketAddr> = list.as_array()?.iter().filter_map(parse_entry).collect();
     addresses.sort_unstable();
     addresses.dedup();

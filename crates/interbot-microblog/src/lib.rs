@@ -294,14 +294,16 @@ impl Microblog {
     /// Runs the timers that have expired. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.advance_clock(now);
+
         for id in self.requests.due(self.now.instant) {
             match self
                 .requests
                 .handle_deadline(self.now.instant, &mut self.random, id)
             {
                 Some(Expiry::Retransmit(pending)) => {
-                    let (to, destination, kind) =
-                        (pending.to, pending.destination.clone(), pending.kind);
+                    let to = pending.to;
+                    let destination = pending.destination.clone();
+                    let kind = pending.kind;
                     self.outbox.push_back(BlogAction::Send {
                         to,
                         bytes: pending.bytes.clone(),
@@ -315,6 +317,7 @@ impl Microblog {
                 None => {}
             }
         }
+
         self.drive();
     }
 
@@ -339,18 +342,22 @@ impl Microblog {
             text: text.into(),
         };
         let mut item = post.encode()?;
+
         // The same text in the same second would have the same hash, so advance the date.
         while self.own_tree.get(&BlogHash::of(&item)).is_some() {
             post.date = post.date.wrapping_add(1);
             item = post.encode()?;
         }
-        let (peer, hash) = (self.config.name.clone(), BlogHash::of(&item));
+
+        let peer = self.config.name.clone();
+        let hash = BlogHash::of(&item);
         self.own_tree.push(item.clone());
         self.outbox.push_back(BlogAction::Persist {
             peer: peer.clone(),
             item,
         });
         self.notify(BlogEvent::Post { peer, hash, post });
+
         self.drive();
         Ok(hash)
     }
@@ -364,6 +371,7 @@ impl Microblog {
         if peer == self.config.name {
             return;
         }
+
         let followed = self
             .followed
             .entry(peer)
@@ -437,6 +445,7 @@ impl Microblog {
             // MB-5: the reply is authenticated by its hash, so no signature is needed.
             RequestKind::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
         };
+
         self.outbox.push_back(BlogAction::Send {
             to,
             bytes: bytes.clone(),

@@ -93,7 +93,9 @@ impl BlogMessage<'_> {
         let mut out = BytesMut::with_capacity(HEADER_LEN + SIGNATURE_LEN + self.size_hint());
         out.put_u32(id);
         out.put_u8(self.kind());
+        // The length of the body is filled in below.
         out.put_u16(0);
+
         match self {
             Self::Hello { flags, name } | Self::HelloReply { flags, name } => {
                 let length = u8::try_from(name.len()).unwrap_or(u8::MAX);
@@ -116,10 +118,12 @@ impl BlogMessage<'_> {
             Self::Error(text) => out.put_slice(text),
             Self::RootRequest | Self::Other(_) => {}
         }
+
         out.truncate(HEADER_LEN + MAX_BODY_LEN);
         let length =
             u16::try_from(out.len() - HEADER_LEN).expect("the body was truncated to MAX_BODY_LEN");
         out[5..HEADER_LEN].copy_from_slice(&length.to_be_bytes());
+
         if let Some(key) = key {
             let signature = key.sign(&out);
             out.put_slice(&signature);
@@ -190,6 +194,7 @@ impl<'a> BlogDatagram<'a> {
                 available: rest.len(),
             });
         };
+
         let message = read(*kind, body).ok_or(BlogDatagramError::InvalidBody(*kind))?;
         let signature = tail
             .first_chunk()

@@ -112,6 +112,7 @@ impl TreeReader {
         if self.has_read(&root) {
             return;
         }
+
         // Inner nodes can be forgotten and fetched again, but a forgotten post would be delivered
         // twice.
         let is_full = self.nodes.len() > MAX_NODES / 2;
@@ -123,6 +124,7 @@ impl TreeReader {
         if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             self.drop_buffered();
         }
+
         // The empty tree has no node to request.
         self.nodes
             .insert(BlogHash::EMPTY, TreeNodeState::Visited { is_post: true });
@@ -156,6 +158,7 @@ impl TreeReader {
                 self.drop_buffered();
                 return Err(TooLarge);
             }
+
             let hash = match step {
                 WalkStep::Visit(hash) => hash,
                 WalkStep::Leave(hash) => {
@@ -169,6 +172,7 @@ impl TreeReader {
                     return Ok(Some(visited_non_post(hash)));
                 }
             };
+
             let node = match self.nodes.get_mut(&hash) {
                 Some(node @ (TreeNodeState::Buffered(_) | TreeNodeState::Visited { .. })) => node,
                 _ => return Ok(None),
@@ -177,6 +181,7 @@ impl TreeReader {
             let TreeNodeState::Buffered(value) = node else {
                 continue;
             };
+
             if let Some(children) = children(value) {
                 self.stack.push(WalkStep::Leave(hash));
                 self.stack.extend(
@@ -191,6 +196,7 @@ impl TreeReader {
                 }
                 continue;
             }
+
             let item = Bytes::from(core::mem::take(value));
             self.buffered_bytes -= item.len();
             let post = BlogPost::decode(&item);
@@ -203,6 +209,7 @@ impl TreeReader {
             self.post_bytes += item.len();
             return Ok(Some((Visited::Post(hash, post), item)));
         }
+
         self.drop_buffered();
         Ok(None)
     }
@@ -210,13 +217,15 @@ impl TreeReader {
     /// Returns the hashes of up to `max` Merkle tree nodes to fetch, in traversal order, and marks
     /// them as requested.
     pub(super) fn next_requests(&mut self, max: usize) -> Vec<BlogHash> {
-        let (mut wanted, mut ahead) = (Vec::new(), Vec::new());
         // If the buffer is half full, request only the node that is needed next.
         let look_ahead = if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             1
         } else {
             LOOK_AHEAD
         };
+
+        let mut wanted = Vec::new();
+        let mut ahead = Vec::new();
         let mut steps = self.stack.iter().rev();
         for _ in 0..look_ahead {
             if wanted.len() >= max {
@@ -230,6 +239,7 @@ impl TreeReader {
                     None => break,
                 },
             };
+
             match self.nodes.entry(hash) {
                 Entry::Vacant(node) => {
                     node.insert(TreeNodeState::Requested);

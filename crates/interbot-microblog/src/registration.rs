@@ -132,6 +132,7 @@ impl Microblog {
         if self.server.due().is_none_or(|due| now < due) {
             return;
         }
+
         self.server.due = now + HTTP_RESPONSE_TIMEOUT;
         let name = self.config.name.clone();
         let request = match self.server.stage {
@@ -156,6 +157,7 @@ impl Microblog {
             }
             RegistrationStage::Refused => return,
         };
+
         self.outbox.push_back(BlogAction::Request(request));
     }
 
@@ -171,7 +173,9 @@ impl Microblog {
         request: &BlogRequest,
         response: Option<(u16, &[u8])>,
     ) {
-        let (now, server) = (self.now.instant, &mut self.server);
+        let now = self.now.instant;
+        let server = &mut self.server;
+
         match (server.stage, request, response) {
             (RegistrationStage::FetchKey, BlogRequest::ServerKey, Some((404, _))) => {
                 server.key = None;
@@ -233,7 +237,9 @@ impl Microblog {
     /// Handles the result of asking the rendezvous server whether it lists an address for this
     /// peer.
     fn handle_own_listing(&mut self, is_listed: bool) {
-        let (now, server) = (self.now.instant, &mut self.server);
+        let now = self.now.instant;
+        let server = &mut self.server;
+
         match (server.stage, is_listed) {
             (RegistrationStage::CheckListing, true) => {
                 server.enter(RegistrationStage::Listed, now + KEEPALIVE_INTERVAL);
@@ -273,7 +279,9 @@ impl Microblog {
     fn restart_registration(&mut self) {
         debug!(stage = ?self.server.stage, "restarting registration");
         self.requests.cancel(&Destination::Server);
-        let (now, server) = (self.now.instant, &mut self.server);
+
+        let now = self.now.instant;
+        let server = &mut self.server;
         let delay = backoff::delay(
             MIN_RETRY_DELAY,
             MAX_RETRY_DELAY,
@@ -282,6 +290,7 @@ impl Microblog {
         );
         server.enter(RegistrationStage::FetchKey, now + delay);
         server.failures += 1;
+
         if server.is_listed != Some(false) {
             server.is_listed = Some(false);
             self.notify(BlogEvent::ServerUnreachable);

@@ -153,6 +153,7 @@ impl Requests {
         if self.pending.get(&id)?.transmissions >= MAX_TRANSMISSIONS {
             return self.remove(id).map(Expiry::GiveUp);
         }
+
         let pending = self.pending.get_mut(&id)?;
         pending.transmissions += 1;
         self.deadlines

@@ -104,6 +104,7 @@ impl BlogPost {
         let (reply_to, length) = rest.split_first_chunk::<32>()?;
         // Some implementations pad the node after the text.
         let text = text.get(..usize::from(u16::from_be_bytes(length.try_into().ok()?)))?;
+
         Some(Self {
             date: u32::from_be_bytes([*a, *b, *c, *d]),
             reply_to: (*reply_to != [0; 32]).then_some(BlogHash(*reply_to)),
@@ -120,6 +121,7 @@ impl BlogPost {
         if self.text.len() > Self::MAX_TEXT {
             return Err(BlogTextTooLong(self.text.len()));
         }
+
         let mut out = BytesMut::with_capacity(POST_HEADER_LEN + self.text.len());
         out.put_u8(POST);
         out.put_u32(self.date);
@@ -189,6 +191,7 @@ impl OwnTree {
         if self.nodes.insert(node, value).is_some() {
             return;
         }
+
         let mut index = self.levels.first().map_or(0, Vec::len);
         for level in 0.. {
             if self.levels.len() == level {
@@ -201,6 +204,7 @@ impl OwnTree {
             if let Some(old) = old {
                 self.retire(level, index, old);
             }
+
             if self.levels[level].len() == 1 {
                 return;
             }
@@ -216,6 +220,7 @@ impl OwnTree {
         if let [only] = children {
             return *only;
         }
+
         let value: Vec<u8> = [INNER]
             .into_iter()
             .chain(children.iter().flat_map(|hash| hash.0))
@@ -240,6 +245,7 @@ impl OwnTree {
         if is_in_use || self.replaced.back() == Some(&old) {
             return;
         }
+
         self.replaced.push_back(old);
         if self.replaced.len() > MAX_REPLACED
             && let Some(oldest) = self.replaced.pop_front()

@@ -57,10 +57,12 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let key = read_key(&options.key)?;
     let mut storage_path = options.key.into_os_string();
     storage_path.push(".records");
+
     let mut config = BlogConfig::new(name.clone());
     config.poll_interval = Duration::from_secs(options.every);
     config.has_unix_dates = options.unix_dates;
     config.accepts_unsigned = options.unsigned;
+
     let clock = Clock::start();
     let mut host = Host {
         name: name.clone(),
@@ -74,6 +76,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         synced: BTreeSet::new(),
         timeline: (!options.json).then(Timeline::default),
     };
+
     let own_items = host.load(&name)?;
     host.blog.restore(own_items);
     for peer in options.follow {
@@ -82,6 +85,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     for text in &options.post {
         host.blog.publish(clock.now(), text, None)?;
     }
+
     host.run_loop(&mut read_lines()).await
 }
 
@@ -106,6 +110,7 @@ impl Host {
         let mut buffer = vec![0; 65_536];
         // Create the future once. A new one per iteration could miss a signal.
         let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+
         loop {
             self.drain_actions().await?;
             let wake_at = self.blog.wake_at();
@@ -144,6 +149,7 @@ impl Host {
             .map(|(status, body)| (*status, &body[..]));
         self.blog
             .handle_response(self.clock.now(), request, response);
+
         let error = result.err();
         if let Some(cause) = error.as_ref().filter(|_| error != self.last_request_error) {
             let hint = "check --server, and that --ca names the server's certificate";
@@ -193,6 +199,7 @@ impl Host {
                     BlogAction::Notify(event) => events.push(event),
                 }
             }
+
             self.storage.flush()?;
             if events.is_empty() {
                 return Ok(());
@@ -232,6 +239,7 @@ impl Host {
             None if line.is_empty() => return Ok(()),
             None => ("say", line),
         };
+
         let response = match (command, BlogName::new(rest.trim())) {
             ("say", _) => self.publish(rest, None),
             ("follow", Ok(peer)) => {
@@ -265,6 +273,7 @@ impl Host {
             }
             _ => Some(HELP.into()),
         };
+
         if let Some(response) = response {
             match self.timeline {
                 Some(_) => self.print(&response)?,
@@ -299,6 +308,7 @@ impl Host {
                 return Ok(());
             }
         }
+
         let line = match (event, &mut self.timeline) {
             (BlogEvent::RegistrationRefused { reason }, _) => {
                 let message = format!(

@@ -45,6 +45,7 @@ impl Https {
             .filter(|_| uri.scheme_str() == Some("https"))
             .ok_or_else(invalid_url)?;
         let host = host.trim_matches(['[', ']']).to_string();
+
         let with_context = |error: &dyn std::fmt::Display| {
             let message = format!("cannot load certificates from {}: {error}", ca.display());
             failure(message, "pass the server's certificate with --ca")
@@ -57,6 +58,7 @@ impl Https {
         if added == 0 {
             return Err(with_context(&"no valid certificate found"));
         }
+
         let config = ClientConfig::builder()
             .with_root_certificates(roots)
             .with_no_client_auth();
@@ -81,6 +83,7 @@ impl Https {
             .await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+
         let request = Request::builder()
             .method(request.method())
             .uri(format!(
@@ -97,6 +100,7 @@ impl Https {
             .header(CONNECTION, "close")
             .header(CONTENT_TYPE, "application/json")
             .body(Full::<Bytes>::from(request.body().unwrap_or_default()))?;
+
         let exchange = async {
             let (head, body) = sender.send_request(request).await?.into_parts();
             let body = Limited::new(body, MAX_RESPONSE_LEN).collect().await?;

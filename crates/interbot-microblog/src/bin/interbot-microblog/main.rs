@@ -83,6 +83,7 @@ async fn main() -> ExitCode {
         Some(address) => serve::run(&options, &address).await,
         None => host::run(options).await,
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -105,6 +106,7 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
         }
         bytes => bytes.map_err(|error| format!("{}: {error}", path.display()))?,
     };
+
     let key = bytes
         .as_slice()
         .try_into()

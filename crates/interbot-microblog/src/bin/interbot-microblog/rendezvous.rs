@@ -110,6 +110,7 @@ impl Rendezvous {
         self.listings.retain(|_, listing| now < listing.until);
         self.names
             .retain(|_, registration| now < registration.until);
+
         match (method, path) {
             ("GET", "/server-key") => (200, self.key.public().to_bytes().into()),
             ("GET", "/udp-address") => {
@@ -166,33 +167,9 @@ impl Rendezvous {
             debug!(%from, "dropping datagram that exceeds the rate limit");
             return Vec::new();
         }
+
         match datagram.message {
-            BlogMessage::Hello { name, .. } => {
-                let reply = BlogMessage::HelloReply {
-                    flags: 0,
-                    name: b"",
-                }
-                .encode(datagram.id, Some(&self.key));
-                let name = std::str::from_utf8(name)
-                    .ok()
-                    .and_then(|name| BlogName::new(name).ok());
-                let Some(name) = name.filter(|name| self.names.contains_key(name)) else {
-                    return vec![(from, reply)];
-                };
-                if !self.authenticate(&name, &datagram) {
-                    let reason = b"Hello is not signed by the key registered for this name";
-                    return vec![
-                        (from, reply),
-                        (from, BlogMessage::Error(reason).encode(0, None)),
-                    ];
-                }
-                let challenge = if self.refresh(now, from, Some(&name)) {
-                    None
-                } else {
-                    self.send_challenge(now, from, name)
-                };
-                [(from, reply)].into_iter().chain(challenge).collect()
-            }
+            BlogMessage::Hello { name, .. } => self.handle_hello(now, from, name, &datagram),
             BlogMessage::HelloReply { .. } => {
                 let challenge = self
                     .challenges
@@ -225,12 +202,50 @@ impl Rendezvous {
         }
     }
 
+    /// Replies to a `Hello`. If it is authentic, also refreshes the sender's listing, or starts the
+    /// return-routability check for a new one.
+    fn handle_hello(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        name: &[u8],
+        datagram: &BlogDatagram<'_>,
+    ) -> Datagrams {
+        let reply = BlogMessage::HelloReply {
+            flags: 0,
+            name: b"",
+        }
+        .encode(datagram.id, Some(&self.key));
+
+        let name = std::str::from_utf8(name)
+            .ok()
+            .and_then(|name| BlogName::new(name).ok());
+        let Some(name) = name.filter(|name| self.names.contains_key(name)) else {
+            return vec![(from, reply)];
+        };
+        if !self.authenticate(&name, datagram) {
+            let reason = b"Hello is not signed by the key registered for this name";
+            return vec![
+                (from, reply),
+                (from, BlogMessage::Error(reason).encode(0, None)),
+            ];
+        }
+
+        let challenge = if self.refresh(now, from, Some(&name)) {
+            None
+        } else {
+            self.send_challenge(now, from, name)
+        };
+        [(from, reply)].into_iter().chain(challenge).collect()
+    }
+
     /// Retransmits the return-routability challenges that are due, and drops those that have run
     /// out of attempts.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Datagrams {
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
         });
+
         let mut datagrams = Vec::new();
         for (to, challenge) in &mut self.challenges {
             if challenge.due <= now {
@@ -256,6 +271,7 @@ impl Rendezvous {
         let Some((name, key)) = read_registration(body) else {
             return (400, "invalid name or key\n");
         };
+
         match self.names.get(&name) {
             Some(known) if known.key != key => {
                 (400, "bad key: name is registered with another key\n")
@@ -313,6 +329,7 @@ impl Rendezvous {
         else {
             return false;
         };
+
         listing.until = now + LISTING_LIFETIME;
         if let Some(registration) = self.names.get_mut(&listing.name) {
             registration.until = now + NAME_LIFETIME;
@@ -331,12 +348,14 @@ impl Rendezvous {
         if self.challenges.len() >= MAX_CHALLENGES || self.challenges.contains_key(&to) {
             return None;
         }
+
         self.challenge_count += 1;
         let [a, b, c, ..] =
             BlogHash::of(&[&self.seed[..], &self.challenge_count.to_be_bytes()].concat()).0;
         // Some implementations echo only the first three bytes of an id, and 0 is reserved for
         // unsolicited messages.
         let id = u32::from_be_bytes([a, b, c | 1, 0]);
+
         self.challenges.insert(
             to,
             Challenge {
@@ -353,6 +372,7 @@ impl Rendezvous {
     /// check.
     fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
         self.challenges.remove(&address);
+
         let others = self
             .listings
             .iter()
@@ -364,6 +384,7 @@ impl Rendezvous {
         if others.len() >= MAX_ADDRESSES {
             self.listings.remove(&others[0].1);
         }
+
         self.listings.insert(address, Listing { name, until: now });
         self.refresh(now, address, None);
     }
@@ -385,7 +406,8 @@ fn read_registration(body: &[u8]) -> Option<(BlogName, Option<BlogPublicKey>)> {
 
 /// Decodes a percent-encoded path segment. Returns `None` if it is malformed or not UTF-8.
 fn unescape(segment: &str) -> Option<String> {
-    let (mut bytes, mut rest) = (Vec::new(), segment.bytes());
+    let mut bytes = Vec::new();
+    let mut rest = segment.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
             b'%' => {

@@ -47,9 +47,12 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
     let socket = Socket::bind(options.udp).await?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let tls = read_certificate(&options.ca, host.trim_matches(['[', ']']))?;
-    let (clock, udp) = (Clock::start(), socket.address()?);
+
+    let clock = Clock::start();
+    let udp = socket.address()?;
     let server = Rendezvous::new(read_key(&options.key)?, random()?, udp, clock.now().instant);
     let server = Arc::new(Mutex::new(server));
+
     let url = format!("https://{host}:{}", listener.local_addr()?.port());
     let ca = options.ca.display();
     let line = if options.json {
@@ -60,6 +63,7 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
         )
     };
     writeln!(std::io::stdout(), "{line}")?;
+
     tokio::select! {
         result = serve_datagrams(&socket, &server, clock) => result,
         result = serve_connections(&listener, &server, &tls, clock) => result,
@@ -97,12 +101,14 @@ async fn serve_connections(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
+
         connections.retain(|connection| !connection.is_finished());
         if connections.len() >= MAX_CONNECTIONS
             && let Some(oldest) = connections.pop_front()
         {
             oldest.abort();
         }
+
         let connection = serve_connection(stream, server.clone(), tls.clone(), clock);
         connections.push_back(tokio::spawn(async move {
             // A failed connection affects only its own client.
@@ -135,7 +141,8 @@ async fn respond(
     clock: Clock,
 ) -> Result<Response<Full<Bytes>>, Failure> {
     let (head, body) = request.into_parts();
-    let (method, path) = (head.method.as_str(), head.uri.path());
+    let method = head.method.as_str();
+    let path = head.uri.path();
     let (status, body) = match Limited::new(body, MAX_REQUEST_LEN).collect().await {
         Ok(body) => lock(server).handle_request(
             clock.now().instant,
@@ -149,6 +156,7 @@ async fn respond(
         }
         Err(error) => return Err(error),
     };
+
     let media_type = match path {
         _ if status != 200 => "text/plain; charset=utf-8",
         "/server-key" => "application/octet-stream",
@@ -175,12 +183,14 @@ fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
         std::fs::write(path, generated.cert.pem())
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
+
     let with_context =
         |error: &dyn std::fmt::Display| format!("{} with {key_path}: {error}", path.display());
     let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
         .map_err(|error| with_context(&error))?
         .collect();
     let key = PrivateKeyDer::from_pem_file(&key_path).map_err(|error| with_context(&error))?;
+
     let config = ServerConfig::builder().with_no_client_auth();
     let config = config
         .with_single_cert(chain.map_err(|error| with_context(&error))?, key)

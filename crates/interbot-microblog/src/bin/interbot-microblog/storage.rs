@@ -33,11 +33,13 @@ impl ItemLog {
         if file.try_lock().is_err() {
             return Err(format!("{} is locked by another process", path.display()).into());
         }
+
         let written = std::fs::read(path).map_err(with_context)?;
         let valid_len: usize = entries(&written)
             .map(|(name, item)| 3 + name.len() + item.len())
             .sum();
         file.set_len(valid_len as u64).map_err(with_context)?;
+
         Ok(Self {
             file,
             path: path.into(),
@@ -58,7 +60,8 @@ impl ItemLog {
 
     pub(crate) fn add(&mut self, peer: &BlogName, item: &[u8]) {
         // The casts are lossless: a name has at most 255 bytes, and an item fits in a datagram.
-        let (name, length) = (peer.as_str().as_bytes(), (item.len() as u16).to_be_bytes());
+        let name = peer.as_str().as_bytes();
+        let length = (item.len() as u16).to_be_bytes();
         self.buffered
             .extend([&[name.len() as u8][..], &length, name, item].concat());
     }

@@ -37,6 +37,7 @@ impl Timeline {
         let time = UNIX_EPOCH + Duration::from_secs(post.unix_seconds());
         let timestamp = humantime::format_rfc3339_seconds(time).to_string();
         let (date, minute) = (&timestamp[..10], &timestamp[11..16]);
+
         let depth = std::iter::successors(self.parent(number), |number| self.parent(*number))
             .take(MAX_DEPTH)
             .count();
@@ -45,6 +46,7 @@ impl Timeline {
             (Some(_), None) => "  (reply to an unknown post)".into(),
             (None, _) => String::new(),
         };
+
         let indent = "  ".repeat(depth);
         let text = sanitize(&post.text);
         format!(
@@ -59,6 +61,7 @@ impl Timeline {
         for number in (1..=self.posts.len()).rev() {
             replies.entry(self.parent(number)).or_default().push(number);
         }
+
         // Depth-first traversal. The lists are in reverse order, so the earliest post is popped
         // first.
         let mut stack = replies.remove(&None).unwrap_or_default();
