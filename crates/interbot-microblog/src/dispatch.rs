@@ -11,7 +11,8 @@ use interbot::macros::{debug, trace};
 use crate::follow::FollowedPeer;
 use crate::requests::{Destination, RequestKind};
 use crate::{
-    BlogAction, BlogDatagram, BlogHash, BlogMessage, BlogPeerState, MAX_QUEUED_ACTIONS, Microblog,
+    BlogAction, BlogDatagram, BlogHash, BlogMessage, BlogPeerState, BlogPublicKey,
+    MAX_QUEUED_ACTIONS, Microblog,
 };
 
 /// The lifetime of an inbound session: how long a peer may send requests after its latest `Hello`
@@ -73,6 +74,11 @@ impl Microblog {
         }
 
         let (to, bytes) = match datagram.message {
+            BlogMessage::Hello { name, .. } if !self.is_hello_authentic(from, name, datagram) => {
+                debug!(%from, "refusing Hello without a valid signature");
+                let reason = b"Hello is not signed by the key registered for this name";
+                (from, BlogMessage::Error(reason).encode(id, None))
+            }
             BlogMessage::Hello { name, .. } => {
                 self.retry_followed_soon(name);
                 self.sessions.open(now, from);
@@ -159,19 +165,42 @@ impl Microblog {
             Destination::Server => self.server.key(),
             Destination::Peer(name) => self.followed.get(name).and_then(FollowedPeer::key),
         };
-        let is_signed = datagram.is_signed();
-        // MB-5: an invalid signature is never accepted, and a missing one only if configured.
-        let is_trusted = key.is_none_or(|key| {
-            datagram.is_signed_by(key) || !is_signed && self.config.accepts_unsigned
-        });
+        let is_trusted = self.accepts_signature(key, datagram);
 
         if !is_trusted
-            && !is_signed
+            && !datagram.is_signed()
             && let Destination::Peer(name) = destination
         {
             self.set_peer_state(name, BlogPeerState::Unsigned);
         }
         is_trusted
+    }
+
+    /// Returns whether a `Hello` in this name may open a session. A stranger's always may (MB-2).
+    fn is_hello_authentic(&self, from: SocketAddr, name: &[u8], hello: &BlogDatagram<'_>) -> bool {
+        let key = if self.server.has_address(&from)
+            && let Some(key) = self.server.key()
+        {
+            Some(*key)
+        } else if name == self.config.name.as_str().as_bytes() {
+            Some(self.key.public())
+        } else {
+            self.followed
+                .iter()
+                .find(|(peer, _)| peer.as_str().as_bytes() == name)
+                .and_then(|(_, followed)| followed.key().copied())
+        };
+        self.accepts_signature(key.as_ref(), hello)
+    }
+
+    /// With a known key, an invalid signature is never accepted, and a missing one only if
+    /// configured (MB-5).
+    fn accepts_signature(&self, key: Option<&BlogPublicKey>, datagram: &BlogDatagram<'_>) -> bool {
+        match key {
+            None => true,
+            Some(key) if datagram.is_signed() => datagram.is_signed_by(key),
+            Some(_) => self.config.accepts_unsigned,
+        }
     }
 
     /// Retransmits a pending handshake (`Hello`) or Merkle root request ahead of its timeout,

@@ -92,8 +92,8 @@ pub struct BlogConfig {
     /// implementations expect, instead of to the protocol's epoch of 2022-01-01. Defaults to
     /// `false`.
     pub has_unix_dates: bool,
-    /// Whether to accept unsigned replies from peers that have published a key. Defaults to
-    /// `false`.
+    /// Whether to accept an unsigned `Hello` or reply from a peer that has published a key.
+    /// Defaults to `false`.
     ///
     /// Some implementations publish a key but never sign. Enabling this lets any on-path attacker
     /// impersonate a followed peer.

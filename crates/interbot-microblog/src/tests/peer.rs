@@ -834,3 +834,60 @@ fn hello_from_unlisted_followed_peer_ends_its_backoff() {
     blog.handle_timeout(at(now + 2_000));
     assert!(drain(&mut blog).iter().any(is_lookup));
 }
+
+/// Sends `Hello` and then `RootRequest`, and returns the types of the two replies.
+fn open_session(blog: &mut Microblog, from: &str, name: &str, signer: Option<u8>) -> [u8; 2] {
+    let hello = BlogMessage::Hello {
+        flags: 0,
+        name: name.as_bytes(),
+    };
+    [hello, BlogMessage::RootRequest].map(|request| {
+        let bytes = request.encode(5, signer.map(key).as_ref());
+        blog.handle_datagram(at(300), address(from), &bytes);
+        let (to, id, reply) = sent(&drain(blog));
+        assert_eq!((to, id), (address(from), 5));
+        BlogDatagram::decode(&reply).unwrap().message.kind()
+    })
+}
+
+const SERVED: [u8; 2] = [128, 129];
+const REFUSED: [u8; 2] = [254, 254];
+
+#[test]
+fn hello_in_a_known_name_needs_its_signature() {
+    for (name, signer, accepts_unsigned, expected) in [
+        ("tern", Some(9), false, SERVED),
+        ("tern", Some(3), false, REFUSED),
+        ("tern", None, false, REFUSED),
+        ("tern", Some(3), true, REFUSED),
+        ("tern", None, true, SERVED),
+        ("gull", Some(3), false, REFUSED),
+        ("stranger", Some(3), false, SERVED),
+        ("stranger", None, false, SERVED),
+    ] {
+        let (mut blog, _) = reading();
+        blog.config.accepts_unsigned = accepts_unsigned;
+        let replies = open_session(&mut blog, OUTSIDER, name, signer);
+        assert_eq!(replies, expected, "{name} {signer:?} {accepts_unsigned}");
+    }
+}
+
+#[test]
+fn forged_hello_does_not_end_a_session() {
+    let (mut blog, _) = reading();
+    assert_eq!(open_session(&mut blog, OUTSIDER, "tern", Some(9)), SERVED);
+    assert_eq!(open_session(&mut blog, OUTSIDER, "tern", None), [254, 129]);
+}
+
+#[test]
+fn hello_of_a_server_with_a_key_needs_its_signature() {
+    let mut blog = gull();
+    let (to, id, _) = sent(&serve_requests(&mut blog, 300, |path| match path {
+        "/server-key" => Some((200, key(4).public().to_bytes().into())),
+        _ => server(path),
+    }));
+    blog.handle_datagram(at(300), to, &hello_reply(id, Some(&key(4))));
+
+    assert_eq!(open_session(&mut blog, SERVER, "", Some(3)), REFUSED);
+    assert_eq!(open_session(&mut blog, SERVER, "", Some(4)), SERVED);
+}

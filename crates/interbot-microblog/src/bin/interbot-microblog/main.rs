@@ -61,7 +61,7 @@ struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// Accept unsigned replies even from peers that have published a key.
+    /// Accept unsigned handshakes and replies even from peers that have published a key.
     #[arg(long)]
     unsigned: bool,
     /// Date posts from 1970, as some implementations expect, instead of from 2022.
