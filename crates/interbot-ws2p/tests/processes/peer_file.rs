@@ -1,9 +1,10 @@
 //! The file of known peers (WS-39).
 
 use std::fs;
+use std::sync::Arc;
 use std::time::Instant;
 
-use interbot_ws2p::{Blockstamp, MAX_PEER_DOCUMENT_LEN};
+use interbot_ws2p::{Blockstamp, MAX_PEER_DOCUMENT_LEN, Ws2p, Ws2pConfig, Ws2pId};
 
 use super::options::start_with_chain;
 use super::*;
@@ -174,4 +175,24 @@ fn node_without_any_way_to_a_peer_does_not_start() {
         .unwrap();
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("no peer to dial"));
+}
+
+#[test]
+fn peer_card_is_kept_but_not_dialled_without_version_2() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("peers");
+    let hub = NodeProcess::start(dir.path(), "hub", &["--v2"]);
+    let first_run = start(dir.path(), &path, &["--dial-v2", &hub.v2()]);
+    let card = wait_until_saved(&path, &hub);
+    drop(first_run);
+    start(dir.path(), &path, &[]).wait_for_diagnostic("dialled only with --v2");
+
+    let now = interbot::Instant::ZERO;
+    let identity = Identity::from_seed([1; 32]);
+    let config = Ws2pConfig::new("g1", Ws2pId(1));
+    let mut node = Ws2p::new(Arc::new(RustCrypto), &identity, config, [2; 32], now);
+    node.add_stored_peer(now, &card).unwrap();
+    node.handle_timeout(now);
+    assert_eq!(node.poll(), None);
+    assert_eq!(Vec::from_iter(node.stored_peers()), [card.trim_end()]);
 }

@@ -24,7 +24,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{Document, PubKey, Query, Ws2p, Ws2pAction, Ws2pEvent};
+use interbot_ws2p::{Document, PeerCard, PubKey, Query, Ws2p, Ws2pAction, Ws2pEvent};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -122,8 +122,9 @@ async fn run(options: Options) -> Result<(), Error> {
     for url in &options.dial {
         host.node.dial(clock.now(), url);
     }
-    for url in options.dial_v2 {
-        host.follower.fetch_from(clock.now(), &mut host.node, url);
+    for url in &options.dial_v2 {
+        host.follower
+            .fetch_from(clock.now(), &mut host.node, url.clone());
     }
 
     if let Some(path) = &options.peers {
@@ -134,6 +135,11 @@ async fn run(options: Options) -> Result<(), Error> {
                 .with_hint("add a peer document, or name a first peer with --dial"));
         }
         eprintln!("peers in {}: {count}", path.display());
+
+        let is_card = |line: String| serde_json::from_str::<PeerCard>(&line).is_ok();
+        if !options.is_v2_enabled() && host.node.stored_peers().any(is_card) {
+            eprintln!("warning: some of them use version 2, and are dialled only with --v2");
+        }
     }
     host.drain();
 
