@@ -7,6 +7,7 @@ mod heads;
 mod hostile;
 pub(super) mod net;
 pub(super) mod queries;
+mod stored_peers;
 mod vectors;
 
 use alloc::boxed::Box;

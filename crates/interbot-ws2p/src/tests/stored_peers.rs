@@ -1,0 +1,35 @@
+//! The limits of the peer table that outlives a restart (WS-10, WS-12).
+
+use super::*;
+
+fn peer_document(seed: u8, number: u64, endpoints: usize) -> Document {
+    let peer = ScriptedPeer::new(&seed.to_string());
+    let lines = vec![String::from("WS2P 0000000a example.org 20900"); endpoints];
+    Document::sign_peer("g1", peer.key(), &*peer.signer, stamp(number), &lines)
+}
+
+#[test]
+fn oversized_peer_document_is_not_stored() {
+    let mut node = new_node("cat", config(1));
+    assert!(!node.insert_peer_document(&peer_document(1, 1, 500)));
+    assert!(node.insert_peer_document(&peer_document(1, 1, 400)));
+}
+
+#[test]
+fn expired_document_of_a_member_is_dialled_and_survives_a_flood() {
+    let member = peer_document(0, 2, 1);
+    let mut node = new_node("cat", config(1));
+    node.set_members(secs(0), [member.issuer()].into());
+    node.set_current(secs(0), stamp(1_000));
+    for document in [&member, &peer_document(0, 1, 1)] {
+        node.add_stored_peer(secs(0), document.json()).unwrap();
+    }
+    node.handle_timeout(secs(0));
+    assert!(matches!(actions(&mut node)[..], [Ws2pAction::Dial { .. }]));
+
+    for seed in 1..=150 {
+        node.insert_peer_document(&peer_document(seed, 1_000, 1));
+    }
+    assert_eq!(node.stored_peers().count(), 101);
+    assert!(node.stored_peers().any(|line| line == member.json()));
+}
