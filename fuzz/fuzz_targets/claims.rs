@@ -19,6 +19,18 @@ use interbot::{Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::keys::id;
 use libfuzzer_sys::fuzz_target;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const CLAIM: u8 = 0;
+    pub const RECEIVE_FROM_1: u8 = 1;
+    pub const RECEIVE_FROM_2: u8 = 2;
+    pub const CLAIM_ALIAS: u8 = 3;
+    pub const RELEASE: u8 = 4;
+    pub const FINISH: u8 = 5;
+    pub const SHUT_DOWN_OR_AGREE: u8 = 6;
+    pub const COUNT: u8 = 8;
+}
+
 /// The state machine under test, and a model of what it has been told.
 struct Harness {
     bot: Claims,
@@ -43,7 +55,8 @@ impl Harness {
         );
         for announcement in &mut message.0 {
             announcement.task = task(announcement.task.0[0]);
-            let (key, now) = ((announcement.task, sender), self.now.instant);
+            let key = (announcement.task, sender);
+            let now = self.now.instant;
             // C-3.2
             let is_done =
                 matches!(self.leases.get(&key), Some((TaskState::Done, end)) if *end > now);
@@ -134,38 +147,45 @@ fuzz_target!(|input: &[u8]| {
     harness.bot.set_members(now, members);
     harness.bot.set_online(|_| true);
     harness.bot.add_link(now, LinkId(1), Duration::ZERO);
-    let (mut rest, mut tickets) = (input, 0);
+
+    let mut rest = input;
+    let mut tickets = 0;
     while let Some((&[op, argument], tail)) = rest.split_first_chunk() {
         rest = tail;
-        let (now, duration) = (harness.now, Duration::from_secs((argument / 4).into()));
-        match op % 8 {
-            sender @ (1 | 2) => {
+        let now = harness.now;
+        let duration = Duration::from_secs((argument / 4).into());
+
+        match op % opcode::COUNT {
+            sender @ (opcode::RECEIVE_FROM_1 | opcode::RECEIVE_FROM_2) => {
                 let (message, tail) = rest.split_at(rest.len().min(argument.into()));
                 rest = tail;
                 harness.receive(sender, message);
             }
-            0 | 3 => {
+            opcode::CLAIM | opcode::CLAIM_ALIAS => {
                 tickets += 1;
-                let (task, ticket) = (task(argument), Ticket(tickets));
+                let task = task(argument);
+                let ticket = Ticket(tickets);
                 if harness.bot.claim(now, task, ticket, duration).is_ok() {
                     harness.claims.insert(ticket, (task, false));
                 }
             }
-            4 => {
+            opcode::RELEASE => {
                 let ticket = Ticket(argument.into());
                 harness.claims.remove(&ticket);
                 harness.bot.release(now, ticket);
             }
-            5 => {
+            opcode::FINISH => {
                 let _ = harness.bot.finish(now, task(argument), duration);
             }
-            6 if argument == 0 => harness.bot.shut_down(now),
-            6 if argument <= 8 => {
-                let (task, from) = (task(argument), members[1 + usize::from(argument > 4)]);
+            opcode::SHUT_DOWN_OR_AGREE if argument == 0 => harness.bot.shut_down(now),
+            opcode::SHUT_DOWN_OR_AGREE if argument <= 8 => {
+                let task = task(argument);
+                let from = members[1 + usize::from(argument > 4)];
                 let bid_at = harness.bids.get(&task).copied().unwrap_or(now.wall);
                 let agreement = Agreement(vec![(task, bid_at)]);
                 harness.bot.handle_agreement(now, from, &agreement);
             }
+            // All other steps let time pass.
             _ => {
                 let ms = u64::from(argument).pow(2);
                 harness.now.instant = now.instant + Duration::from_millis(ms);

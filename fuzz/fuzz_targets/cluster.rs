@@ -24,6 +24,16 @@ use libfuzzer_sys::fuzz_target;
 const MAX_APPLICANTS: usize = 512;
 const REFERRAL: u64 = 82;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const CONNECT: u8 = 0;
+    pub const RECEIVE: u8 = 1;
+    pub const RECEIVE_ALIAS: u8 = 2;
+    pub const DISCONNECT: u8 = 3;
+    pub const FLOOD: u8 = 4;
+    pub const COUNT: u8 = 6;
+}
+
 static KEYS: LazyLock<Vec<BotId>> = LazyLock::new(|| {
     (0..=u8::MAX)
         .map(|seed| Identity::from_seed([seed; 32]).id())
@@ -75,7 +85,7 @@ impl Harness {
             .bytes(&member)
             .bytes(KEYS[1].as_bytes())
             .bytes(&[]);
-        self.step(1, 0, &referral);
+        self.step(opcode::RECEIVE, 0, &referral);
         self.cluster
             .create(self.now)
             .expect("no cluster has capacity");
@@ -103,9 +113,12 @@ impl Harness {
             .iter()
             .nth(usize::from(argument) % self.links.len().max(1))
             .copied();
-        match (op % 6, link) {
-            (0, _) => self.connect(KEYS[usize::from(argument)], [198, 51, 100, op], bytes),
-            (1 | 2, Some(link)) => {
+
+        match (op % opcode::COUNT, link) {
+            (opcode::CONNECT, _) => {
+                self.connect(KEYS[usize::from(argument)], [198, 51, 100, op], bytes)
+            }
+            (opcode::RECEIVE | opcode::RECEIVE_ALIAS, Some(link)) => {
                 let message = Bytes::copy_from_slice(bytes);
                 if self
                     .cluster
@@ -116,8 +129,8 @@ impl Harness {
                     self.disconnect(link);
                 }
             }
-            (3, Some(link)) => self.disconnect(link),
-            (4, _) if self.floods < 3 => {
+            (opcode::DISCONNECT, Some(link)) => self.disconnect(link),
+            (opcode::FLOOD, _) if self.floods < 3 => {
                 self.floods += 1;
                 for number in 0..=u8::MAX {
                     let mut key = *KEYS[usize::from(number)].as_bytes();
@@ -129,6 +142,7 @@ impl Harness {
                     );
                 }
             }
+            // The remaining opcode lets time pass, as does an operation that does not apply.
             _ => {
                 self.now.instant = self.now.instant + Duration::from_millis(250) * argument.into();
                 self.now.wall.0 += 250 * u64::from(argument);
@@ -139,6 +153,7 @@ impl Harness {
             }
         }
         self.drain();
+
         let applicants = self.applicants.intersection(&self.links).count();
         assert!(
             applicants <= MAX_APPLICANTS,

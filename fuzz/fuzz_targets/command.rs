@@ -28,6 +28,17 @@ const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
 const START_WALL_MS: u64 = 1_760_000_000_000;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const RECEIVE_FROM_FIRST: u8 = 0;
+    pub const RECEIVE_FROM_LAST: u8 = 3;
+    pub const ADVANCE: u8 = 4;
+    pub const SET_WALL_CLOCK: u8 = 5;
+    pub const RESTART: u8 = 6;
+    pub const FAIL_OR_CALL: u8 = 7;
+    pub const COUNT: u8 = 8;
+}
+
 /// The fuzz harness for remote commands: the state machine under test, its storage, and the calls
 /// that it has made and served.
 struct Harness {
@@ -119,6 +130,7 @@ impl Harness {
                 CommandAction::Notify(_) => {}
             }
         }
+
         assert!(
             self.bot.wake_at() > self.now.instant,
             "deadline is not in the future"
@@ -209,12 +221,14 @@ fuzz_target!(|input: &[u8]| {
         incarnation: 0,
     };
     harness.start();
+
     let mut rest = input;
     while let Some((&[op, high, low], tail)) = rest.split_first_chunk() {
         let number = usize::from(u16::from_be_bytes([high, low]));
         rest = tail;
-        match op % 8 {
-            sender @ 0..4 => {
+
+        match op % opcode::COUNT {
+            sender @ opcode::RECEIVE_FROM_FIRST..=opcode::RECEIVE_FROM_LAST => {
                 let (message, tail) = rest.split_at(number.min(rest.len()));
                 rest = tail;
                 let message = Bytes::copy_from_slice(message);
@@ -232,19 +246,20 @@ fuzz_target!(|input: &[u8]| {
                     );
                 }
             }
-            4 => {
+            opcode::ADVANCE => {
                 let ms = (number as u64).pow(2);
                 harness.now.instant = harness.now.instant + core::time::Duration::from_millis(ms);
                 harness.now.wall.0 += ms;
                 harness.bot.handle_timeout(harness.now);
             }
             // The wall clock jumps, possibly backwards.
-            5 => harness.now.wall.0 = START_WALL_MS + (number as u64) * 10_000,
-            6 => harness.start(),
-            _ if high % 2 == 1 => harness.fail_invocation(low),
-            _ => harness.call(low),
+            opcode::SET_WALL_CLOCK => harness.now.wall.0 = START_WALL_MS + (number as u64) * 10_000,
+            opcode::RESTART => harness.start(),
+            opcode::FAIL_OR_CALL if high % 2 == 1 => harness.fail_invocation(low),
+            opcode::FAIL_OR_CALL.. => harness.call(low),
         }
         harness.drain();
+
         let used = region.change();
         let heap_bytes = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
         assert!(

@@ -39,6 +39,31 @@ const MAX_STEPS: usize = 64;
 /// The durations that a step can let pass, in milliseconds. The longest exceeds the voting period.
 const DELAYS: [u64; 8] = [0, 10, 20, 100, 600, 2_500, 6_000, 21_000];
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const RUN: u8 = 0;
+    pub const JUMP: u8 = 1;
+    pub const DELIVER: u8 = 2;
+    pub const PERSIST: u8 = 3;
+    pub const LINK_ALL: u8 = 4;
+    pub const LINK: u8 = 5;
+    pub const UNLINK: u8 = 6;
+    pub const RESTART: u8 = 7;
+    pub const PROPOSE: u8 = 8;
+    pub const VOTE: u8 = 9;
+    pub const WITHDRAW: u8 = 10;
+    pub const LEAVE: u8 = 11;
+    pub const INVITE: u8 = 12;
+    pub const PREPARE_RECOVERY: u8 = 13;
+    pub const FETCH_CHECKPOINT: u8 = 14;
+    pub const CONFIRM_CHECKPOINT: u8 = 15;
+    pub const FORGE_VOTE: u8 = 16;
+    pub const FORGE_BLOCK: u8 = 17;
+    pub const FORGE_SUBMISSION: u8 = 18;
+    pub const SEND_RAW: u8 = 19;
+    pub const COUNT: u8 = 20;
+}
+
 static KEYS: LazyLock<[Identity; BOTS]> = LazyLock::new(|| {
     let mut keys = [1, 2, 3, 4, 5].map(|byte| Identity::from_seed([byte; 32]));
     keys.sort_by_key(Identity::id);
@@ -228,6 +253,7 @@ impl World {
         if state.thresholds().max_faulty == 0 && state.voters().contains(&id(FAULTY)) {
             self.is_within_fault_model = false;
         }
+
         for peer in 0..BOTS {
             let is_allowed = self.allows_member_link(bot, peer);
             let Bot { machine, links, .. } = &mut self.bots[bot];
@@ -266,14 +292,14 @@ impl World {
         let Some(bootstrap) = self.bots[bot].bootstrap.clone() else {
             return;
         };
+
         self.bots[bot].machine = None;
         for peer in 0..BOTS {
             self.unlink(bot, peer);
         }
-        let (crypto, state) = (
-            Arc::new(HashCrypto) as Arc<dyn CryptoProvider>,
-            &mut self.bots[bot],
-        );
+
+        let crypto = Arc::new(HashCrypto) as Arc<dyn CryptoProvider>;
+        let state = &mut self.bots[bot];
         let (machine, corrupted) = Membership::start(
             self.now,
             bootstrap,
@@ -283,6 +309,7 @@ impl World {
         )
         .expect("a crash leaves valid storage");
         assert!(corrupted.is_empty());
+
         state.writes.clear();
         (state.machine, state.target, state.preview) = (Some(machine), None, None);
         self.call(bot, |_, _| ());
@@ -305,6 +332,7 @@ impl World {
         } else {
             LinkAccess::Restricted
         };
+
         let is_linked = self.bots[bot]
             .links
             .get(&peer)
@@ -316,6 +344,7 @@ impl World {
         {
             return;
         }
+
         self.unlink(bot, peer);
         for (near, far) in [(bot, peer), (peer, bot)] {
             self.bots[near].links.insert(
@@ -357,6 +386,7 @@ impl World {
         let end = self.bots[bot].links.get_mut(&peer)?;
         let message = MembershipMessage::decode(&end.inbox.pop_front()?)
             .expect("a bot sends well-formed messages");
+
         // M-48: the node drops the gossip that was in flight when the link became restricted.
         if end.access == LinkAccess::Member
             || !matches!(
@@ -424,36 +454,42 @@ impl World {
 
     /// Executes one step. Returns `None` if it does not apply, or an owner's request is refused.
     fn step(&mut self, [kind, bot, a, b]: [u8; 4], rest: &mut &[u8]) -> Option<()> {
-        let (bot, peer, delay) = (bot_from(bot), bot_from(a), DELAYS[usize::from(a % 8)]);
-        match kind % 20 {
-            0 => self.run(delay),
-            1 => self.jump(delay),
-            2 => (0..=b % 8).try_for_each(|_| self.deliver(bot, peer))?,
-            3 => (0..=a % 8).try_for_each(|_| self.persist(bot))?,
-            4 => self.link_all(BOTS),
-            5 => self.link(bot, peer),
-            6 => self.unlink(bot, peer),
-            7 => self.restart(bot),
-            8 => {
+        let bot = bot_from(bot);
+        let peer = bot_from(a);
+        let delay = DELAYS[usize::from(a % 8)];
+
+        let kind = kind % opcode::COUNT;
+        match kind {
+            opcode::RUN => self.run(delay),
+            opcode::JUMP => self.jump(delay),
+            opcode::DELIVER => (0..=b % 8).try_for_each(|_| self.deliver(bot, peer))?,
+            opcode::PERSIST => (0..=a % 8).try_for_each(|_| self.persist(bot))?,
+            opcode::LINK_ALL => self.link_all(BOTS),
+            opcode::LINK => self.link(bot, peer),
+            opcode::UNLINK => self.unlink(bot, peer),
+            opcode::RESTART => self.restart(bot),
+
+            // The requests of the bot's owner.
+            opcode::PROPOSE => {
                 self.call(bot, |machine, now| machine.propose(now, change(a, b), ""))?
                     .ok()?;
             }
-            9 => {
+            opcode::VOTE => {
                 let proposal = pick_proposal(self.ledger(bot)?.state(), a)?;
                 self.call(bot, |machine, now| machine.vote(now, proposal, choice(b)))?
                     .ok()?;
             }
-            10 => {
+            opcode::WITHDRAW => {
                 let proposal = pick_proposal(self.ledger(bot)?.state(), a)?;
                 self.call(bot, |machine, now| machine.withdraw(now, proposal))?
                     .ok()?;
             }
-            11 => {
+            opcode::LEAVE => {
                 let departure = [Departure::Resign, Departure::Exit][usize::from(a % 2)];
                 self.call(bot, |machine, now| machine.leave(now, departure))?
                     .ok()?;
             }
-            12 => {
+            opcode::INVITE => {
                 let mut options = InvitationOptions::new("address");
                 let roles = [MemberRole::Voter, MemberRole::Learner, MemberRole::Reader];
                 options.role = roles.get(usize::from(b % 4)).copied();
@@ -462,16 +498,16 @@ impl World {
                         machine.invite(now, Token::from_bytes([b; 16]), &options)
                     })?
                     .ok()?;
-                let (name, reason) = Default::default();
+
                 self.bots[peer].bootstrap = Some(Bootstrap::Invitation {
                     invitation: Box::new(invitation),
-                    name,
-                    reason,
+                    name: String::new(),
+                    reason: String::new(),
                 });
                 self.restart(peer);
                 self.link(peer, bot);
             }
-            13 => {
+            opcode::PREPARE_RECOVERY => {
                 let voters = (0..BOTS)
                     .filter(|voter| a >> voter & 1 == 1)
                     .map(id)
@@ -483,7 +519,7 @@ impl World {
                 self.bots[bot].preview = Some(preview.checkpoint);
                 self.is_within_fault_model = false;
             }
-            14 => {
+            opcode::FETCH_CHECKPOINT => {
                 let checkpoint = self.ledger(peer)?.tip();
                 let source = b.is_multiple_of(2).then(|| (id(peer), "address".into()));
                 self.call(bot, |machine, now| {
@@ -491,15 +527,17 @@ impl World {
                 })?
                 .ok()?;
             }
-            15 => {
+            opcode::CONFIRM_CHECKPOINT => {
                 let checkpoint = self.bots[bot].preview?;
                 self.call(bot, |machine, now| {
                     machine.confirm_checkpoint(now, checkpoint)
                 })?
                 .ok()?;
             }
-            16..=18 => {
-                let item = self.forge(bot, kind % 20 - 16, a, b)?;
+
+            // The faulty founder's attacks on the bot.
+            opcode::FORGE_VOTE | opcode::FORGE_BLOCK | opcode::FORGE_SUBMISSION => {
+                let item = self.forge(bot, kind, a, b)?;
                 let offer = MembershipMessage::Have {
                     lane: item.lane(),
                     ids: vec![item.id()],
@@ -516,7 +554,7 @@ impl World {
                     ],
                 );
             }
-            _ => {
+            opcode::SEND_RAW.. => {
                 let mut raw = |length: u8| {
                     let bytes = rest.split_off(..usize::from(length))?;
                     MembershipMessage::decode(&Bytes::copy_from_slice(bytes)).ok()
@@ -529,11 +567,11 @@ impl World {
 
     /// Returns an item that the faulty founder has signed for the tip of `victim`.
     fn forge(&mut self, victim: usize, kind: u8, a: u8, b: u8) -> Option<GossipItem> {
-        let (state, author) = (self.ledger(victim)?.state().clone(), id(FAULTY));
-        let (round, stamp) = (
-            u32::from(a % 8),
-            state.member(&author).map_or(0, |member| member.stamp),
-        );
+        let state = self.ledger(victim)?.state().clone();
+        let author = id(FAULTY);
+        let round = u32::from(a % 8);
+        let stamp = state.member(&author).map_or(0, |member| member.stamp);
+
         let sign =
             |operation| SignedOperation::sign(state.branch(), author, operation, &**FAULTY_SIGNER);
         let propose = || {
@@ -554,8 +592,9 @@ impl World {
         };
         let sign_statement =
             |statement: Statement| FAULTY_SIGNER.sign(&statement.signed_bytes(state.tip().id));
+
         Some(match (kind, a % 5) {
-            (0, _) => {
+            (opcode::FORGE_VOTE, _) => {
                 let kind = if a & 8 == 0 {
                     VoteKind::Prevote
                 } else {
@@ -568,10 +607,8 @@ impl World {
                     .take(3)
                     .nth(usize::from(b % 4))
                     .copied();
-                let (signer, signature) = (
-                    state.voter_index(&author)?,
-                    sign_statement(Statement::vote(kind, round, block)),
-                );
+                let signer = state.voter_index(&author)?;
+                let signature = sign_statement(Statement::vote(kind, round, block));
                 GossipItem::Consensus(ConsensusMessage::Vote(ConsensusVote {
                     kind,
                     round,
@@ -580,7 +617,7 @@ impl World {
                     signature,
                 }))
             }
-            (1, _) => {
+            (opcode::FORGE_BLOCK, _) => {
                 let block = Block {
                     parent: state.tip(),
                     body: BlockBody::Transactions(vec![Transaction::Signed(propose())]),
@@ -596,6 +633,7 @@ impl World {
                 proposal.signature = sign_statement(proposal.statement());
                 GossipItem::Consensus(ConsensusMessage::Proposal(proposal))
             }
+
             (_, 0) => GossipItem::Operation(propose()),
             (_, 1) => GossipItem::Operation(sign(Operation::Vote {
                 proposal: pick_proposal(&state, b)?,
@@ -619,6 +657,7 @@ impl World {
         else {
             return;
         };
+
         let access = if self.allows_member_link(victim, FAULTY) {
             LinkAccess::Member
         } else {
@@ -629,6 +668,7 @@ impl World {
         self.call(victim, |machine, now| {
             machine.handle_link_up(now, link, id(FAULTY), access)
         });
+
         for message in [MembershipMessage::Status {
             tip,
             round: 0,
@@ -644,6 +684,7 @@ impl World {
                 break;
             }
         }
+
         self.unlink(victim, FAULTY);
     }
 
@@ -656,6 +697,7 @@ impl World {
             self.unlink(bot, FAULTY);
             self.unlink(bot, APPLICANT);
         }
+
         for _ in 0..300 {
             let health = |bot: usize| {
                 self.bots[bot]
@@ -673,12 +715,14 @@ impl World {
                 height(self, bot) >= highest
                     && health(bot).is_some_and(|health| health.pending_submissions == 0)
             };
+
             if !self.is_within_fault_model
                 || !(0..FAULTY).all(has_quorum)
                 || (0..FAULTY).all(is_done)
             {
                 return;
             }
+
             self.link_all(FAULTY);
             self.run(1_000);
         }

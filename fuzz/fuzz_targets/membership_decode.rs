@@ -23,6 +23,22 @@ const PRIVATE_ITEMS: [&str; 2] = ["membership/local", "membership/application"];
 /// The length of the label, proposal number and block count with which a proof starts.
 const PROOF_HEADER_LEN: usize = 33;
 
+/// The decoders. The corpus depends on these numbers.
+mod opcode {
+    pub const MESSAGE: u8 = 0;
+    pub const GOSSIP_ITEM: u8 = 1;
+    pub const BLOCK: u8 = 2;
+    pub const GENESIS: u8 = 3;
+    pub const GENESIS_DRAFT: u8 = 4;
+    pub const EVIDENCE: u8 = 5;
+    pub const INVITATION: u8 = 6;
+    pub const TEXT: u8 = 7;
+    pub const PROOF: u8 = 8;
+    pub const EXECUTION: u8 = 9;
+    pub const FIRST_PRIVATE_ITEM: u8 = 10;
+    pub const COUNT: u8 = 12;
+}
+
 static GENESIS: LazyLock<Genesis> = LazyLock::new(|| {
     let founders: Vec<_> = (0..KEY_COUNT).map(|index| (identity(index), "")).collect();
     Genesis::create(Rules::default(), [0; 16], "", &founders, &HashCrypto).expect("a valid genesis")
@@ -164,24 +180,32 @@ fuzz_target!(|data: &[u8]| {
     let Some((kind, bytes)) = data.split_first() else {
         return;
     };
-    match usize::from(kind % 12) {
-        0 => check_message(bytes),
-        1 => drop(decode::<GossipItem>(bytes).map(|item| item.id())),
-        2 => drop(decode::<CommittedBlock>(bytes)),
-        3 => drop(decode::<Genesis>(bytes).map(|_| Genesis::from_bytes(bytes, &AcceptAllCrypto))),
-        4 => drop(decode::<GenesisDraft>(bytes).map(|_| GenesisDraft::from_bytes(bytes))),
-        5 => drop(
+
+    match kind % opcode::COUNT {
+        opcode::MESSAGE => check_message(bytes),
+        opcode::GOSSIP_ITEM => drop(decode::<GossipItem>(bytes).map(|item| item.id())),
+        opcode::BLOCK => drop(decode::<CommittedBlock>(bytes)),
+        opcode::GENESIS => {
+            drop(decode::<Genesis>(bytes).map(|_| Genesis::from_bytes(bytes, &AcceptAllCrypto)))
+        }
+        opcode::GENESIS_DRAFT => {
+            drop(decode::<GenesisDraft>(bytes).map(|_| GenesisDraft::from_bytes(bytes)))
+        }
+        opcode::EVIDENCE => drop(
             decode::<Evidence>(bytes)
                 .map(|evidence| (evidence.height(), evidence.verify(&AcceptAllCrypto))),
         ),
-        6 => {
+        opcode::INVITATION => {
             if let Some(invitation) = decode::<Invitation>(bytes) {
                 assert_eq!(invitation.to_string().parse(), Ok(invitation));
             }
         }
-        7 => check_text(&String::from_utf8_lossy(bytes)),
-        8 => check_proof(bytes),
-        9 => check_execution(bytes),
-        kind => check_stored_item(PRIVATE_ITEMS[kind - 10], bytes),
+        opcode::TEXT => check_text(&String::from_utf8_lossy(bytes)),
+        opcode::PROOF => check_proof(bytes),
+        opcode::EXECUTION => check_execution(bytes),
+        kind => {
+            let index = usize::from(kind - opcode::FIRST_PRIVATE_ITEM);
+            check_stored_item(PRIVATE_ITEMS[index], bytes);
+        }
     }
 });

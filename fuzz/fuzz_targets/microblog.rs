@@ -28,6 +28,19 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// Heap usage in bytes at which the fuzz target fails.
 const MAX_HEAP_BYTES: usize = 8 << 20;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const RESPOND: u8 = 0;
+    pub const REORDER: u8 = 1;
+    pub const ADD_LEAF: u8 = 2;
+    pub const ADD_INNER_NODE: u8 = 3;
+    pub const RECEIVE: u8 = 4;
+    pub const INJECT_SERVER_RESPONSE: u8 = 5;
+    pub const ADVANCE: u8 = 6;
+    pub const FORGE_RESPONSE: u8 = 7;
+    pub const COUNT: u8 = 8;
+}
+
 /// The fuzz harness: the microblog state machine under test, and a simulated server and peer.
 struct Harness {
     now: Now,
@@ -139,30 +152,31 @@ fuzz_target!(|input: &[u8]| {
     let region = Region::new(ALLOCATOR);
     let mut blog = Microblog::new(BlogConfig::new(own), key, [8; 32], now);
     blog.follow(now, peer, []);
-    let (nodes, requests, delivered) = (Vec::new(), VecDeque::new(), BTreeSet::new());
     let peer = SocketAddr::from(([192, 0, 2, 2], 4_000));
     let mut harness = Harness {
         now,
         blog,
         peer,
-        nodes,
-        requests,
+        nodes: Vec::new(),
+        requests: VecDeque::new(),
         injected_response: None,
-        delivered,
+        delivered: BTreeSet::new(),
     };
     harness.drain();
+
     let mut rest = input;
     while let Some((&[op, param, length], tail)) = rest.split_first_chunk() {
         let (bytes, tail) = tail.split_at(usize::from(length).min(tail.len()));
         rest = tail;
-        match op % 8 {
-            0 => {
+
+        match op % opcode::COUNT {
+            opcode::RESPOND => {
                 if let Some(request) = harness.requests.pop_front() {
                     let response = harness.peer_response(&request);
                     harness.receive(&response);
                 }
             }
-            1 => {
+            opcode::REORDER => {
                 // Reorder the pending requests, and sometimes drop one.
                 harness
                     .requests
@@ -171,13 +185,12 @@ fuzz_target!(|input: &[u8]| {
                     harness.requests.pop_front();
                 }
             }
-            2 => {
-                // Add a leaf to the peer's tree.
+            opcode::ADD_LEAF => {
                 let value = [&[0; 37][..], &[0, bytes.len() as u8], bytes].concat();
                 harness.nodes.push((BlogHash::of(&value), value));
             }
-            3 => {
-                // Add an inner node, whose children are existing nodes or unknown hashes.
+            opcode::ADD_INNER_NODE => {
+                // The children are existing nodes or unknown hashes.
                 let mut value = vec![1];
                 for index in bytes {
                     value.extend(
@@ -189,15 +202,17 @@ fuzz_target!(|input: &[u8]| {
                 }
                 harness.nodes.push((BlogHash::of(&value), value));
             }
-            4 => harness.receive(bytes),
-            5 => harness.injected_response = Some((100 + 2 * u16::from(param), bytes.to_vec())),
-            6 => {
+            opcode::RECEIVE => harness.receive(bytes),
+            opcode::INJECT_SERVER_RESPONSE => {
+                harness.injected_response = Some((100 + 2 * u16::from(param), bytes.to_vec()))
+            }
+            opcode::ADVANCE => {
                 let ms = u64::from(param).pow(2) * 60;
                 harness.now.instant = harness.now.instant + Duration::from_millis(ms);
                 harness.now.wall.0 += ms;
                 harness.blog.handle_timeout(harness.now);
             }
-            _ => {
+            opcode::FORGE_RESPONSE.. => {
                 // Send an arbitrary response that has the id of the oldest pending request.
                 let id = harness.requests.front().map_or([0; 4], |request| {
                     [request[0], request[1], request[2], request[3]]
@@ -206,6 +221,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
         harness.drain();
+
         assert!(
             harness.blog.wake_at() > harness.now.instant,
             "deadline is not in the future"

@@ -35,6 +35,16 @@ const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
 const START_WALL_MS: u64 = 1_760_000_000_000;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const RECEIVE: u8 = 0;
+    pub const RECEIVE_LAST_ALIAS: u8 = 4;
+    pub const ADVANCE: u8 = 5;
+    pub const CLOSE_LINK: u8 = 6;
+    pub const BROADCAST: u8 = 7;
+    pub const COUNT: u8 = 8;
+}
+
 /// A crypto provider that accepts a signature if its first byte is even, so that the fuzzer reaches
 /// both outcomes of verification.
 #[derive(Debug)]
@@ -107,6 +117,7 @@ impl Harness {
                 Output::Idle { wake_at } => break wake_at,
             }
         };
+
         while let Some(action) = self.plumtree.poll() {
             match action {
                 PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
@@ -121,6 +132,7 @@ impl Harness {
                 }
             }
         }
+
         for entry in self.members.iter().filter_map(|id| self.heads.head(id)) {
             let previous = self
                 .newest
@@ -130,6 +142,7 @@ impl Harness {
                 "HEAD version decreased"
             );
         }
+
         let deadlines = [heads_deadline, self.plumtree.wake_at()]
             .into_iter()
             .flatten();
@@ -198,6 +211,7 @@ fuzz_target!(|input: &[u8]| {
         instant: Instant::from_millis(1),
         wall: UnixMillis(START_WALL_MS),
     };
+
     let region = Region::new(ALLOCATOR);
     let mut heads = HeadGossip::open(
         Arc::new(ParityCrypto),
@@ -210,33 +224,34 @@ fuzz_target!(|input: &[u8]| {
     heads
         .set_members(now, ids.iter().copied())
         .expect("the list is short");
-    let (links, newest, seen_ids) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let mut harness = Harness {
         now,
         members: ids,
         heads,
         plumtree: Plumtree::default(),
-        links,
-        newest,
-        seen_ids,
+        links: BTreeMap::new(),
+        newest: BTreeMap::new(),
+        seen_ids: BTreeSet::new(),
         sent_bytes: 0,
     };
+
     let mut rest = input;
     while let Some((&[op, high, low], tail)) = rest.split_first_chunk() {
         let number = usize::from(u16::from_be_bytes([high, low]));
-        let id = LinkId(u64::from(op / 8));
+        let id = LinkId(u64::from(op / opcode::COUNT));
         rest = tail;
         harness.sent_bytes = 0;
         // The allowance for output. Steps without a message set a nominal value.
         let mut received_bytes = 0;
-        match op % 8 {
-            0..=4 if harness.links.contains_key(&id) => {
+
+        match op % opcode::COUNT {
+            opcode::RECEIVE..=opcode::RECEIVE_LAST_ALIAS if harness.links.contains_key(&id) => {
                 let (message, tail) = rest.split_at(number.min(rest.len()));
                 rest = tail;
                 received_bytes = message.len();
                 harness.receive(id, &Bytes::copy_from_slice(message));
             }
-            5 => {
+            opcode::ADVANCE => {
                 let ms = (number as u64).pow(2);
                 harness.now.instant = harness.now.instant + Duration::from_millis(ms);
                 harness.now.wall.0 += ms;
@@ -244,19 +259,21 @@ fuzz_target!(|input: &[u8]| {
                 harness.plumtree.handle_timeout(harness.now.instant);
                 received_bytes = 1 << 40;
             }
-            6 if harness.links.contains_key(&id) => harness.close_link(id),
-            7 => {
+            opcode::CLOSE_LINK if harness.links.contains_key(&id) => harness.close_link(id),
+            opcode::BROADCAST => {
                 let message_id = MessageId::from_signature(&[low; 64]);
                 harness.broadcast(None, message_id, &Bytes::from(vec![low; number % 2_000]));
                 received_bytes = 1 << 40;
             }
+            // An operation on a link that is closed opens it instead.
             _ if !harness.links.contains_key(&id) => {
                 let peer = ids[number % ids.len()];
                 if peer == identity.id() {
                     continue;
                 }
                 harness.links.insert(id, number % ids.len());
-                let (link, kind) = (id, LinkKind::Member);
+                let link = id;
+                let kind = LinkKind::Member;
                 harness.input(GossipInput::LinkUp { link, peer, kind });
                 harness
                     .plumtree
@@ -266,6 +283,7 @@ fuzz_target!(|input: &[u8]| {
             _ => {}
         }
         harness.drain();
+
         // Bound the amplification of one message across the up to 32 links.
         assert!(
             harness.sent_bytes <= 32 * (64 * received_bytes + 100_000),

@@ -33,6 +33,27 @@ const MAX_HEAP_BYTES: usize = 32 << 20;
 /// that their signed messages are valid here.
 const START_WALL_MS: u64 = 1_800_000_000_000;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const RECEIVE: u8 = 0;
+    pub const RECEIVE_ALIAS: u8 = 1;
+    pub const ADVANCE: u8 = 2;
+    pub const SEND: u8 = 3;
+    pub const ADMIT: u8 = 4;
+    pub const LEAVE_OR_JOIN: u8 = 5;
+    pub const CONNECT_OR_DISCONNECT: u8 = 6;
+    pub const RECEIVE_UNFRAMED: u8 = 7;
+
+    /// Extracts the opcode from a step's first byte, whose two lowest bits select the peer.
+    pub fn of(byte: u8) -> u8 {
+        byte >> 2 & 7
+    }
+
+    pub fn has_payload(opcode: u8) -> bool {
+        matches!(opcode, RECEIVE | RECEIVE_ALIAS | SEND | RECEIVE_UNFRAMED)
+    }
+}
+
 /// The fuzz harness: the chat node under test and its clock.
 struct Harness {
     node: Ptpchat,
@@ -51,15 +72,16 @@ impl Harness {
     /// Applies one operation from the fuzz input to the chat node, then checks the actions that the
     /// node emits.
     fn step(&mut self, op: u8, length: u16, bytes: &[u8]) {
-        let (now, peer) = (self.now, address(op));
-        match op >> 2 & 7 {
-            0 | 1 if self.transport == ChatTransport::Tcp => {
+        let now = self.now;
+        let peer = address(op);
+        match opcode::of(op) {
+            opcode::RECEIVE | opcode::RECEIVE_ALIAS if self.transport == ChatTransport::Tcp => {
                 let length = u32::try_from(bytes.len()).expect("message length fits in u32");
                 self.node.handle_bytes(now, peer, &length.to_be_bytes());
                 self.node.handle_bytes(now, peer, bytes);
             }
-            0 | 1 => self.node.handle_datagram(now, peer, bytes),
-            2 => {
+            opcode::RECEIVE | opcode::RECEIVE_ALIAS => self.node.handle_datagram(now, peer, bytes),
+            opcode::ADVANCE => {
                 self.now.instant = now.instant + Duration::from_millis(length.into());
                 self.now.wall.0 += u64::from(length);
                 self.node.handle_timeout(self.now);
@@ -68,7 +90,7 @@ impl Harness {
                     "deadline is not in the future"
                 );
             }
-            3 => {
+            opcode::SEND => {
                 let text = String::from_utf8_lossy(bytes);
                 let files = [Attachment::new(&text, &text, bytes.into())];
                 check_attachments(&files, usize::MAX);
@@ -76,21 +98,24 @@ impl Harness {
                     .node
                     .send_message(now, "tea", &text, &files[..usize::from(op % 2)]);
             }
-            4 => {
+            opcode::ADMIT => {
                 if let Some(node) = self.join_request.take() {
                     let _ = self.node.admit(now, "tea", &node);
                 }
             }
-            5 if length.is_multiple_of(2) => {
+            opcode::LEAVE_OR_JOIN if length.is_multiple_of(2) => {
                 let _ = self.node.leave(now, "tea");
             }
-            5 => {
+            opcode::LEAVE_OR_JOIN => {
                 let _ = self.node.join(now, "tea", length % 4 == 1);
             }
-            6 if length.is_multiple_of(2) => self.node.handle_connected(now, peer),
-            6 => self.node.handle_disconnected(now, peer),
-            _ => self.node.handle_bytes(now, peer, bytes),
+            opcode::CONNECT_OR_DISCONNECT if length.is_multiple_of(2) => {
+                self.node.handle_connected(now, peer)
+            }
+            opcode::CONNECT_OR_DISCONNECT => self.node.handle_disconnected(now, peer),
+            opcode::RECEIVE_UNFRAMED.. => self.node.handle_bytes(now, peer, bytes),
         }
+
         while let Some(action) = self.node.poll() {
             match action {
                 PtpchatAction::Send(_, bytes) => {
@@ -147,6 +172,7 @@ fuzz_target!(|input: &[u8]| {
     } else {
         ChatTransport::Tcp
     };
+
     let memory = Region::new(ALLOCATOR);
     let now = Now {
         instant: Instant::ZERO,
@@ -167,10 +193,10 @@ fuzz_target!(|input: &[u8]| {
         now,
         join_request: None,
     };
+
     while let Some((&[op, low, high], tail)) = rest.split_first_chunk() {
         let length = u16::from_be_bytes([high, low]);
-        // Only these operations have a payload.
-        let count = if matches!(op >> 2 & 7, 0 | 1 | 3 | 7) {
+        let count = if opcode::has_payload(opcode::of(op)) {
             usize::from(length).min(tail.len())
         } else {
             0
@@ -179,6 +205,7 @@ fuzz_target!(|input: &[u8]| {
         harness.step(op, length, bytes);
         rest = tail;
     }
+
     let change = memory.change();
     let used = change
         .bytes_allocated

@@ -21,6 +21,17 @@ use libfuzzer_sys::fuzz_target;
 
 const BOTS: usize = 3;
 
+/// The operations of a step. The corpus depends on these numbers.
+mod opcode {
+    pub const CONNECT: u8 = 0;
+    pub const DISCONNECT: u8 = 1;
+    pub const PROPOSE_REMOVAL: u8 = 2;
+    pub const LEAVE: u8 = 3;
+    pub const FORGE: u8 = 4;
+    pub const ADVANCE: u8 = 5;
+    pub const COUNT: u8 = 8;
+}
+
 /// At each bot, the id of a link is the index of its peer.
 struct Network {
     bots: [Voting; BOTS],
@@ -62,7 +73,8 @@ impl Network {
             return;
         }
         for (local, remote) in [(a, b), (b, a)] {
-            let (link, peer) = (LinkId(remote as u64), self.bots[remote].id());
+            let link = LinkId(remote as u64);
+            let peer = self.bots[remote].id();
             self.links.insert((local, remote), VecDeque::new());
             self.input(local, GossipInput::LinkUp { link, peer, kind });
         }
@@ -122,31 +134,34 @@ impl Network {
         let [operation, a, b]: [u8; 3] = u.arbitrary()?;
         let local = usize::from(a) % BOTS;
         let remote = (local + 1 + usize::from(b) % (BOTS - 1)) % BOTS;
-        let (now, key) = (clocks(self.elapsed_ms), self.bots[remote].id());
-        match operation % 8 {
+        let now = clocks(self.elapsed_ms);
+        let key = self.bots[remote].id();
+
+        match operation % opcode::COUNT {
             // Only member links carry votes, so most links are of that kind.
-            0 if operation < 0xc0 => self.connect(local, remote, LinkKind::Member),
-            0 => self.connect(local, remote, LinkKind::Restricted),
-            1 => self.disconnect(local, remote),
-            2 => {
+            opcode::CONNECT if operation < 0xc0 => self.connect(local, remote, LinkKind::Member),
+            opcode::CONNECT => self.connect(local, remote, LinkKind::Restricted),
+            opcode::DISCONNECT => self.disconnect(local, remote),
+            opcode::PROPOSE_REMOVAL => {
                 let cutoff = UnixMillis(0);
                 let _ = self.bots[local].propose(now, Change::Remove { key, cutoff }, "");
             }
-            3 => {
+            opcode::LEAVE => {
                 let departure = [Departure::Resign, Departure::Exit][usize::from(b % 2)];
                 let _ = self.bots[local].leave(now, departure);
             }
-            4 => {
+            opcode::FORGE => {
                 let forged = Bytes::copy_from_slice(u.bytes(usize::from(b))?);
                 self.input(local, GossipInput::Message(LinkId(remote as u64), forged));
             }
-            _ => self.advance(u64::from(a) * u64::from(b)),
+            opcode::ADVANCE.. => self.advance(u64::from(a) * u64::from(b)),
         }
         Ok(())
     }
 }
 
 fuzz_target!(|data: &[u8]| {
-    let (mut network, mut u) = (Network::new(), Unstructured::new(data));
+    let mut network = Network::new();
+    let mut u = Unstructured::new(data);
     while !u.is_empty() && network.step(&mut u).is_ok() {}
 });
