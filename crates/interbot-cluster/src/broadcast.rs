@@ -63,10 +63,9 @@ impl Cluster {
             let is_own_member = self.membership.as_ref().is_some_and(|membership| {
                 membership.signed.directory.get(&controller.key).is_some()
             });
-            if !is_own_member
-                && (self.known_controllers.len() < MAX_KNOWN_CONTROLLERS
-                    || self.known_controllers.contains_key(&controller.key))
-            {
+            let has_room = self.known_controllers.len() < MAX_KNOWN_CONTROLLERS
+                || self.known_controllers.contains_key(&controller.key);
+            if !is_own_member && has_room {
                 self.known_controllers.insert(controller.key, controller);
             }
         }
@@ -81,10 +80,12 @@ impl Cluster {
             self.route(message);
             return Ok(());
         }
+
         let controller = self.directory().map(|directory| directory.controller);
         let link =
             controller.and_then(|controller| self.link_with(&controller, LinkPurpose::Member));
         let link = link.ok_or(ClusterError::NoController)?;
+
         if !self.send_limit.try_consume(self.now.instant) {
             return Err(ClusterError::RateLimited);
         }
@@ -115,23 +116,27 @@ impl Cluster {
         message: ClusterMessage,
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
-        let (now, id) = (self.now.instant, message_id(bytes));
+        let now = self.now.instant;
+        let id = message_id(bytes);
         if self.plumtree.is_cached(id) {
             trace!(?link, "dropping duplicate broadcast");
             self.plumtree.handle_duplicate(now, link, id);
             return Ok(());
         }
+
         if !self.check_receive_limit(link) {
             // G-18: each controller link has its own rate limit.
             self.plumtree.ignore(now, id);
             return Ok(());
         }
+
         // G-24: the requester's controller had to verify the signature, so the sender is at fault.
         if let ClusterMessage::Lookup(lookup) = &message
             && !self.verify_lookup(lookup)
         {
             return Err(PeerError::BadSignature);
         }
+
         self.deliver_locally(&message);
         self.plumtree.broadcast(now, Some(link), id, bytes);
         Ok(())

@@ -90,8 +90,10 @@ impl ClusterMember {
 
     pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let key = *r.array()?;
-        let (address, length) = (read_address(r)?, usize::from(r.u8()?));
+        let address = read_address(r)?;
+        let length = usize::from(r.u8()?);
         let name = core::str::from_utf8(r.bytes(length)?).map_err(|_| DecodeError)?;
+
         if is_wire_key(&key) && sanitize_name(name) == name {
             Ok(Self {
                 key: BotId::from_bytes_unchecked(key),
@@ -105,7 +107,8 @@ impl ClusterMember {
 
     /// Decodes a concatenation of at most `max` members.
     pub(super) fn read_all(bytes: &[u8], max: usize) -> Result<Vec<Self>, DecodeError> {
-        let (mut r, mut members) = (FixedReader::new(bytes), Vec::new());
+        let mut r = FixedReader::new(bytes);
+        let mut members = Vec::new();
         while !r.rest().is_empty() {
             members.push(Self::read(&mut r)?);
         }
@@ -209,7 +212,8 @@ impl Directory {
 
     fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let (cluster, version) = (ClusterId(*r.array()?), DirectoryVersion::read(&mut r)?);
+        let cluster = ClusterId(*r.array()?);
+        let version = DirectoryVersion::read(&mut r)?;
         let controller = BotId::from_bytes_unchecked(*r.array()?);
         let backup = *r.array()?;
         let backup = (backup != [0; 32]).then_some(BotId::from_bytes_unchecked(backup));
@@ -221,6 +225,7 @@ impl Directory {
             backup,
             members,
         };
+
         let keys: BTreeSet<BotId> = directory.keys().into_iter().collect();
         let is_valid = keys.len() == directory.members.len()
             && keys.contains(&controller)
@@ -292,6 +297,7 @@ impl SignedDirectory {
         if !rest.is_empty() || votes.len() > MAX_CLUSTER_SIZE {
             return Err(DecodeError);
         }
+
         let vote = |vote: &[u8; 96]| {
             let mut r = FixedReader::new(vote);
             Ok((BotId::from_bytes_unchecked(*r.array()?), *r.array()?))

@@ -135,7 +135,8 @@ impl Election {
     /// bot's election term if `term` is newer.
     pub fn follow(&mut self, now: Instant, controller: BotId, term: Term) {
         if term > self.term {
-            (self.term, self.vote) = (term, None);
+            self.term = term;
+            self.vote = None;
             self.role = ElectionRole::Member;
         }
         self.grant_lease(now, controller, term);
@@ -157,14 +158,17 @@ impl Election {
         if self.granted.0 != Some(candidate) && now < self.granted.1 {
             return Err(VoteRefusal::LeaseGranted);
         }
+
         // G-14: at most one vote per term, and no term that is implausibly far ahead.
         let voted_for_other = term == self.term && self.vote.is_some_and(|vote| vote != candidate);
         if term < self.term || voted_for_other || term.0 - self.term.0 > MAX_TERM_GAP {
             return Err(VoteRefusal::StaleTerm(self.term));
         }
+
         self.term = term;
         self.vote = Some(candidate);
         self.role = ElectionRole::Member;
+
         // Give the candidate time to win before supporting another one.
         self.granted = (
             Some(candidate),
@@ -188,6 +192,7 @@ impl Election {
         if self.granted.0 != Some(self.own_id) && now < self.granted.1 {
             return None;
         }
+
         self.term = Term(self.term.0.saturating_add(1));
         self.vote = Some(self.own_id);
         self.granted = (Some(self.own_id), now + self.campaign_stagger());
@@ -212,6 +217,7 @@ impl Election {
         if term == self.term {
             votes.insert(from);
         }
+
         let is_elected = is_majority(votes, members);
         if is_elected {
             self.role = ElectionRole::elected(now);
@@ -224,7 +230,8 @@ impl Election {
     pub fn observe_term(&mut self, term: Term) -> bool {
         let is_plausible = term.0.saturating_sub(self.term.0) <= MAX_REPORTED_TERM_GAP;
         if is_plausible && term > self.term {
-            (self.term, self.vote) = (term, None);
+            self.term = term;
+            self.vote = None;
         }
         is_plausible
     }
@@ -241,10 +248,13 @@ impl Election {
         else {
             return None;
         };
+
         *round = round.wrapping_add(1);
         *round_started_at = now;
         *acks = [self.own_id].into();
         let round = *round;
+
+        // The controller is part of its own majority, so it is bound by a grant like any member.
         self.granted = (
             Some(self.own_id),
             self.granted.1.max(now + self.lease.grant),

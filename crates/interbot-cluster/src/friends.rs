@@ -178,7 +178,9 @@ impl FriendMessage {
         let mut r = FixedReader::new(bytes);
         let kind = r.u8()?;
         if kind == KIND_TEXT {
-            let (session, acknowledged, number) = (*r.array()?, r.u32()?, r.u32()?);
+            let session = *r.array()?;
+            let acknowledged = r.u32()?;
+            let number = r.u32()?;
             // The limit on a SEALED bounds the text.
             let segment = Segment {
                 acknowledged,
@@ -187,8 +189,11 @@ impl FriendMessage {
             };
             return Ok(Self::Text { session, segment });
         }
-        let (address, password, number, accepted) =
-            (read_address(&mut r)?, *r.array()?, r.u64()?, r.u64()?);
+
+        let address = read_address(&mut r)?;
+        let password = *r.array()?;
+        let number = r.u64()?;
+        let accepted = r.u64()?;
         let reply_to = match kind {
             KIND_CALL => None,
             KIND_CALLBACK => Some(*r.array()?),
@@ -233,6 +238,7 @@ impl Cluster {
         if is_full || key == self.own_id {
             return Err(ClusterError::InvalidFriend);
         }
+
         self.friends.entry(key).or_default();
         self.friend_names.insert(key, sanitize_name(name));
         self.persist_friend(&key);
@@ -277,6 +283,7 @@ impl Cluster {
                 self.start_session(friend, password, None);
             }
         }
+
         self.drive();
         Ok(())
     }
@@ -305,6 +312,7 @@ impl Cluster {
         if text.len() > MAX_TEXT_LEN {
             return Err(ClusterError::TextTooLong);
         }
+
         self.send_next_text(*friend, Bytes::copy_from_slice(text))?;
         self.drive();
         Ok(())
@@ -365,8 +373,10 @@ impl Cluster {
     /// storage item.
     pub(super) fn restore_friend(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let mut r = FixedReader::new(body);
-        let (friend, sent, accepted) =
-            (BotId::from_bytes_unchecked(*r.array()?), r.u64()?, r.u64()?);
+        let friend = BotId::from_bytes_unchecked(*r.array()?);
+        let sent = r.u64()?;
+        let accepted = r.u64()?;
+
         self.friend_names
             .insert(friend, sanitize_name(&String::from_utf8_lossy(r.rest())));
         self.friends.insert(
@@ -421,6 +431,7 @@ impl Cluster {
             .get(&friend)
             .ok_or(ClusterError::InvalidFriend)?;
         let address = self.address.ok_or(ClusterError::NoController)?;
+
         let number = self.now.wall.0.max(sent.saturating_add(1));
         self.send_sealed(
             &friend,
@@ -432,6 +443,7 @@ impl Cluster {
                 reply_to,
             },
         )?;
+
         self.friends.insert(
             friend,
             CallNumbers {
@@ -445,9 +457,12 @@ impl Cluster {
 
     /// Signs `message`, encrypts it to `friend`, and sends it via the controller.
     fn send_sealed(&mut self, friend: &BotId, message: &FriendMessage) -> Result<(), ClusterError> {
+        // The signature covers the recipient, which therefore cannot pass the message on to a third
+        // bot as if it had been sent there.
         let text = [&self.own_id.as_bytes()[..], &message.to_bytes()].concat();
         let signature = self.sign("sealed", &[friend.as_bytes(), &text[..]].concat());
         let text = [&text[..], &signature].concat();
+
         let sealed =
             self.crypto
                 .hpke_seal(friend.as_bytes(), SEALED_INFO, &text, &self.random.secret());
@@ -468,6 +483,7 @@ impl Cluster {
             debug!("dropping SEALED that does not decrypt");
             return;
         };
+
         let Some((text, signature)) = text.split_last_chunk() else {
             debug!("dropping SEALED without a signature");
             return;
@@ -476,16 +492,14 @@ impl Cluster {
             debug!("dropping SEALED without a sender");
             return;
         };
+
         let from = BotId::from_bytes_unchecked(*from);
-        if !self.verify(
-            &from,
-            "sealed",
-            &[self.own_id.as_bytes(), text].concat(),
-            signature,
-        ) {
+        let signed = [self.own_id.as_bytes(), text].concat();
+        if !self.verify(&from, "sealed", &signed, signature) {
             debug!(%from, "dropping SEALED with an invalid signature");
             return;
         }
+
         if !self.friends.contains_key(&from) {
             // G-23: report the sender to the application, but do not respond.
             debug!(%from, "dropping SEALED from a bot that is not a friend");
@@ -494,6 +508,7 @@ impl Cluster {
             }
             return;
         }
+
         match FriendMessage::read(message) {
             Ok(FriendMessage::Call {
                 address,
@@ -527,6 +542,7 @@ impl Cluster {
         else {
             return false;
         };
+
         *numbers = CallNumbers {
             sent: numbers.sent.max(peer_accepted),
             accepted: number,
@@ -550,7 +566,9 @@ impl Cluster {
             debug!(%from, "dropping callback to an earlier call");
             return;
         }
+
         match session {
+            // The friend has repeated its call.
             Some(session) if session.peer_password == Some(peer_password) => {
                 session.is_callback_received |= reply_to.is_some();
                 // The friend may have accepted the pending dial already, so keep it.
@@ -567,12 +585,14 @@ impl Cluster {
                     self.close(link, CloseCode::Replaced);
                 }
             }
+            // There is no session, or a routed one, whose id depends on the old passwords.
             _ => {
                 self.end_session(&from);
                 let password = self.new_password();
                 self.start_session(from, password, Some(peer_password));
             }
         }
+
         self.dial(from, address, LinkPurpose::Friend, &peer_password);
     }
 
@@ -589,6 +609,7 @@ impl Cluster {
         let Some(session) = self.sessions.get_mut(&friend) else {
             return self.close(link, CloseCode::GoingAway);
         };
+
         let was_direct = session.is_direct();
         let is_dialled = |link| self.links.get(&link).map(|link| link.is_dialled);
         let mut paths = session.paths.iter().map(|(path, _)| *path);
@@ -596,12 +617,14 @@ impl Cluster {
             Path::Direct(old) => is_dialled(*old) == is_dialled(link),
             Path::Routed => true,
         });
+
         session
             .paths
             .push((Path::Direct(link), TextStream::default()));
         if let Some(path) = replaced {
             self.close_path(friend, path, CloseCode::Replaced);
         }
+
         self.timers.set(Timer::Session(friend), None);
         if !was_direct {
             self.notify(ClusterEvent::FriendConnected {
@@ -618,6 +641,7 @@ impl Cluster {
         let Some(session) = session.filter(|session| !session.is_connected()) else {
             return;
         };
+
         let peer_password = session.peer_password;
         if self.pending_dial(&friend).is_some() {
             // The friend has called again. This bot's password may have been used.
@@ -636,6 +660,7 @@ impl Cluster {
         let Some(session) = session.filter(|session| !session.is_connected()) else {
             return;
         };
+
         // G-22: only a callback proves that the friend is online and its password is current.
         let sent = if session.is_callback_received {
             self.open_routed_path(friend);
@@ -666,12 +691,16 @@ impl Cluster {
         let session = self.sessions.get(&friend);
         let newest = session.and_then(|session| session.paths.last());
         let (path, stream) = newest.ok_or(ClusterError::NotConnected)?;
-        let (path, segment) = (*path, stream.next_segment(text.clone()));
+        let path = *path;
+        let segment = stream.next_segment(text.clone());
         self.send_segment(friend, path, segment.ok_or(ClusterError::TooManyTexts)?)?;
+
+        // Only a text that was sent uses up its number and awaits an acknowledgement.
         let now = self.now.instant;
         if let Some(stream) = self.stream(&friend, path) {
             stream.push(now, text);
         }
+
         if path == Path::Routed {
             self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
         }
@@ -726,8 +755,10 @@ impl Cluster {
             debug!(%friend, ?path, "dropping text on a path that is not open");
             return;
         };
+
         let verdict = stream.receive(now, &segment);
         let acknowledgement = stream.acknowledgement();
+
         if verdict == Verdict::Deliver {
             if path == Path::Routed {
                 self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
@@ -737,6 +768,7 @@ impl Cluster {
                 self.notify(ClusterEvent::Text { friend, text });
             }
         }
+
         if verdict != Verdict::Ignore {
             // If this fails, the friend repeats the text.
             let _ = self.send_segment(friend, path, acknowledgement);
@@ -749,8 +781,10 @@ impl Cluster {
         let Some(session) = self.sessions.get(&friend) else {
             return;
         };
+
         let now = self.now.instant;
-        let (mut overdue, mut timed_out) = (Vec::new(), Vec::new());
+        let mut overdue = Vec::new();
+        let mut timed_out = Vec::new();
         for (path, stream) in &session.paths {
             if stream.has_timed_out(now) {
                 timed_out.push(*path);
@@ -762,10 +796,12 @@ impl Cluster {
                 }
             }
         }
+
         for segment in overdue {
             // If this fails, the next interval brings another attempt.
             let _ = self.send_segment(friend, Path::Routed, segment);
         }
+
         for path in timed_out {
             match path {
                 Path::Direct(link) => self.time_out_link(link),
@@ -782,6 +818,7 @@ impl Cluster {
         let Some(index) = session.paths.iter().position(|(open, _)| *open == path) else {
             return;
         };
+
         let (_, stream) = session.paths.remove(index);
         for text in stream.unconfirmed().cloned() {
             self.notify(ClusterEvent::TextUnconfirmed { friend, text });
@@ -807,6 +844,7 @@ impl Cluster {
         if let Some(link) = self.pending_dial(friend) {
             self.close(link, CloseCode::GoingAway);
         }
+
         self.sessions.remove(friend);
         self.timers.set(Timer::Session(*friend), None);
         self.timers.set(Timer::Texts(*friend), None);

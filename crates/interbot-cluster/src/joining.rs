@@ -83,9 +83,11 @@ impl Cluster {
         self.advance_clock(now);
         let is_allowed =
             matches!(self.join_state, JoinState::NoCapacity) && self.membership.is_none();
-        let (true, Some(address)) = (is_allowed, self.address) else {
+        if !is_allowed {
             return Err(ClusterError::CreateNotAllowed);
-        };
+        }
+        let address = self.address.ok_or(ClusterError::CreateNotAllowed)?;
+
         let founder = ClusterMember {
             key: self.own_id,
             address,
@@ -103,6 +105,7 @@ impl Cluster {
             backup: None,
             members: [founder].into(),
         };
+
         let signed_directory =
             SignedDirectory::new(directory, Vec::new(), |bytes| self.sign("directory", bytes));
         self.enter_cluster(signed_directory, true);
@@ -123,6 +126,7 @@ impl Cluster {
             debug!(?link, "dropping unexpected REFERRAL");
             return;
         }
+
         self.address = Some(own_entry.address);
         self.close(link, CloseCode::GoingAway);
         if entry_points.is_empty() {
@@ -157,6 +161,7 @@ impl Cluster {
                 &arrival,
             );
         }
+
         self.join_state = JoinState::ContactingRelay;
         if let Some((relay, _)) = self.config.relay {
             self.schedule_redial(relay);
@@ -183,6 +188,7 @@ impl Cluster {
         let JoinState::Entering { controller, .. } = self.join_state else {
             return;
         };
+
         let directory = &signed_directory.directory;
         if directory.controller != controller {
             debug!(
@@ -198,6 +204,7 @@ impl Cluster {
             );
             return;
         };
+
         self.address = Some(entry.address);
         // G-2: keep the link only if the entry point is the controller or the backup.
         match self.links.get_mut(&link) {
@@ -207,22 +214,27 @@ impl Cluster {
             }
             _ => self.close(link, CloseCode::GoingAway),
         }
+
         self.enter_cluster(signed_directory, false);
     }
 
     /// Handles the relay's query whether this cluster has room for an applicant (AVAILABILITY), and
     /// responds with a REFERRAL (G-5).
     pub(super) fn handle_availability(&mut self, link: LinkId, applicant: Applicant) {
-        let now = self.now.instant;
-        let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
         let Some(membership) = &self.membership else {
             return;
         };
+        let now = self.now.instant;
         let directory = &membership.signed.directory;
         let entry = &applicant.member;
+
+        let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
         let is_expected = membership.expected.contains_key(&entry.key);
         // Count only applicants that have arrived. Otherwise requests alone could fill the cluster.
         let has_capacity = directory.members.len() + membership.arrivals.len() < max;
+        let has_room =
+            (has_capacity || is_expected) && self.prefix_has_room(&entry.key, entry.address.ip());
+
         // A member that lost its stored state rejoins.
         let is_member = directory.get(&entry.key).is_some();
         // Reject weak keys.
@@ -232,9 +244,9 @@ impl Cluster {
         let is_acceptable = membership.election.can_act(now)
             && is_valid_key
             && !is_convicted
-            && (is_member
-                || (has_capacity || is_expected)
-                    && self.prefix_has_room(&entry.key, entry.address.ip()));
+            && (is_member || has_room);
+
+        // A referral without entry points is a refusal.
         let mut entry_points: Vec<ClusterMember> = Vec::new();
         if is_acceptable {
             let is_eligible = |member: &&ClusterMember| {
@@ -248,11 +260,13 @@ impl Cluster {
             }
             self.random
                 .retain_sample(&mut entry_points, MAX_ENTRY_POINTS);
+
             if !is_member {
                 self.expect_applicant(applicant.clone());
                 self.send_to_members(&ClusterMessage::Expect(applicant.clone()));
             }
         }
+
         self.send(
             link,
             &ClusterMessage::Referral {
@@ -283,6 +297,7 @@ impl Cluster {
         };
         let key = applicant.member.key;
         membership.expected.insert(key, applicant);
+
         let deadline = |key: &&BotId| self.timers.get(Timer::Applicant(**key));
         let oldest = membership
             .expected
@@ -295,6 +310,7 @@ impl Cluster {
         {
             self.forget_applicant(&oldest);
         }
+
         self.timers.set(
             Timer::Applicant(key),
             Some(self.now.instant + EXPECT_TIMEOUT),
@@ -343,6 +359,7 @@ impl Cluster {
         let (Some(expected), Ok(signature)) = (expected, signature.try_into()) else {
             return false;
         };
+
         self.verify(
             applicant,
             "arrival",
@@ -365,12 +382,14 @@ impl Cluster {
         let Some(directory) = self.directory() else {
             return;
         };
-        let (controller, is_member) = (directory.controller, directory.get(&applicant).is_some());
+        let controller = directory.controller;
+        let is_member = directory.get(&applicant).is_some();
         let status = ClusterMessage::JoinStatus {
             applicant,
             controller,
             signature: Some(signature),
         };
+
         if is_member {
             self.send_directory(link);
         } else if self.is_controller() {
@@ -387,13 +406,14 @@ impl Cluster {
             debug!(%applicant, "dropping arrival that is unexpected or has an invalid signature");
             return;
         }
+
         let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
         let Some(membership) = &mut self.membership else {
             return;
         };
-        if membership.signed.directory.members.len() + membership.arrivals.len() < max
-            || membership.arrivals.contains_key(&applicant)
-        {
+        let has_capacity =
+            membership.signed.directory.members.len() + membership.arrivals.len() < max;
+        if has_capacity || membership.arrivals.contains_key(&applicant) {
             membership.arrivals.insert(applicant, signature);
         } else {
             self.reject_applicant(applicant);

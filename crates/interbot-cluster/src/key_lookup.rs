@@ -79,13 +79,15 @@ impl ClusterTally {
                 .filter(|ballot| ballot.members == size)
                 .count()
         };
-        let votes_for = |key: BotId| ballots.iter().filter(|ballot| ballot.key == key).count();
         let sizes = ballots.iter().map(|ballot| ballot.members);
         let size = sizes.max_by_key(|size| (reports_of(*size), *size))?;
+
+        let votes_for = |key: BotId| ballots.iter().filter(|ballot| ballot.key == key).count();
         let key = ballots
             .iter()
             .map(|ballot| ballot.key)
             .max_by_key(|key| votes_for(*key))?;
+
         Some(Self {
             key,
             votes: votes_for(key),
@@ -142,12 +144,14 @@ impl Cluster {
         if self.lookup.is_some() {
             return Err(ClusterError::LookupInProgress);
         }
+
         let address = self.address.ok_or(ClusterError::NoController)?;
         let password = self.new_password();
         let mut lookup = KeyLookup::new(self.own_id, address, password, handle)
             .ok_or(ClusterError::InvalidHandle)?;
         lookup.signature = self.sign("lookup", &lookup.to_bytes());
         self.send_via_controller(&ClusterMessage::Lookup(lookup))?;
+
         self.lookup = Some(PendingLookup {
             password,
             handle: handle.into(),
@@ -183,22 +187,24 @@ impl Cluster {
         let Some(link_state) = self.links.get(&link) else {
             return;
         };
-        let (voter, source) = (link_state.peer, link_state.address.ip());
-        let counts = self.lookup.as_ref().is_some_and(
-            |PendingLookup {
-                 handle, ballots, ..
-             }| {
-                let matches_handle = key
-                    .short()
-                    .strip_prefix("bot1")
-                    .is_some_and(|digits| handle.ends_with(digits));
-                // G-26: only the first ballot from a source prefix counts.
-                let is_repeated = |ballot: &Ballot| {
-                    ballot.voter == voter || self.shares_prefix(ballot.source, source)
-                };
-                matches_handle && ballots.len() < MAX_BALLOTS && !ballots.iter().any(is_repeated)
-            },
-        );
+        let voter = link_state.peer;
+        let source = link_state.address.ip();
+
+        let counts = self.lookup.as_ref().is_some_and(|lookup| {
+            let PendingLookup {
+                handle, ballots, ..
+            } = lookup;
+            let matches_handle = key
+                .short()
+                .strip_prefix("bot1")
+                .is_some_and(|digits| handle.ends_with(digits));
+            // G-26: only the first ballot from a source prefix counts.
+            let is_repeated = |ballot: &Ballot| {
+                ballot.voter == voter || self.shares_prefix(ballot.source, source)
+            };
+            matches_handle && ballots.len() < MAX_BALLOTS && !ballots.iter().any(is_repeated)
+        });
+
         if counts && let Some(lookup) = &mut self.lookup {
             lookup.ballots.push(Ballot {
                 voter,
@@ -210,6 +216,7 @@ impl Cluster {
         } else {
             debug!(%voter, "dropping BALLOT that is repeated, surplus or for another handle");
         }
+
         self.close(link, CloseCode::GoingAway);
     }
 
@@ -255,6 +262,7 @@ impl Cluster {
             debug!(%from, "dropping POLL that the controller did not sign");
             return;
         }
+
         if !self.verify_lookup(&lookup) {
             self.convict_controller(&ClusterMessage::Poll(lookup, signature));
         } else if *from == controller {
@@ -268,7 +276,8 @@ impl Cluster {
         let Some(member) = self.find_by_handle(&lookup.handle) else {
             return;
         };
-        let (subject, address) = (member.key, member.address);
+        let subject = member.key;
+        let address = member.address;
         if lookup.requester == self.own_id
             || self.polls.len() >= MAX_POLLS
             || self.polls.contains_key(&lookup.requester)
@@ -276,6 +285,7 @@ impl Cluster {
             debug!(requester = %lookup.requester, "skipping poll that is own, repeated or surplus");
             return;
         }
+
         self.polls.insert(
             lookup.requester,
             OpenPoll {
@@ -288,6 +298,7 @@ impl Cluster {
             Timer::Poll(lookup.requester),
             Some(self.now.instant + LOOKUP_DURATION),
         );
+
         if subject == self.own_id || self.link_with(&subject, LinkPurpose::Member).is_some() {
             self.dial_requesters(subject);
         } else {
@@ -309,11 +320,13 @@ impl Cluster {
 
     /// Sends this bot's ballot on a newly opened link to the requester of a key lookup.
     pub(super) fn send_ballot(&mut self, link: LinkId, requester: BotId) {
-        let (Some(OpenPoll { subject, .. }), Some(membership)) =
-            (self.polls.remove(&requester), &self.membership)
-        else {
+        let Some(OpenPoll { subject, .. }) = self.polls.remove(&requester) else {
             return;
         };
+        let Some(membership) = &self.membership else {
+            return;
+        };
+
         let directory = &membership.signed.directory;
         let members = u8::try_from(directory.members.len()).unwrap_or(u8::MAX);
         let ballot = ClusterMessage::Ballot {

@@ -24,7 +24,8 @@ impl Cluster {
     /// bot's election role.
     pub(super) fn schedule_election_timer(&mut self) {
         let deadline = self.membership.as_ref().and_then(|membership| {
-            let (election, directory) = (&membership.election, &membership.signed.directory);
+            let election = &membership.election;
+            let directory = &membership.signed.directory;
             if election.is_controller() {
                 // Members acknowledge a round only after storing a directory of this term, so wait
                 // until it can be sent.
@@ -47,6 +48,7 @@ impl Cluster {
         let Some(membership) = &mut self.membership else {
             return;
         };
+
         if membership.election.is_controller() {
             let version = membership.signed.directory.version;
             let keys = membership.signed.directory.keys();
@@ -90,6 +92,7 @@ impl Cluster {
         };
         let directory_term = membership.signed.directory.version.term;
         let (term, _) = membership.election.term_and_vote();
+
         if version.term < directory_term {
             // The sender was replaced as controller and does not know yet.
             self.send_directory(link);
@@ -122,6 +125,7 @@ impl Cluster {
         if membership.stored.0.term != term || membership.convicted == Some(controller) {
             return;
         }
+
         let mut granted_round = 0;
         if let Some(round) = membership.pending_round.take()
             && membership.election.grant_lease(now, controller, term)
@@ -129,6 +133,7 @@ impl Cluster {
             granted_round = round;
             self.reset_leaderless_timer();
         }
+
         let ack = self.ack(granted_round);
         self.send_to_member(&controller, &ack);
     }
@@ -152,21 +157,24 @@ impl Cluster {
             debug!(%peer, "dropping ACK from a non-member");
             return;
         };
+
         *last_seen = (now, version);
         if round > 0 {
             let keys = membership.signed.directory.keys();
             membership.election.handle_ack(peer, round, &keys);
         }
+
         // G-17: if the digests differ for one version, the peer can build an equivocation proof
         // from our directory.
         let (stored, own_digest) = membership.stored;
-        if version < stored || version == stored && digest != own_digest {
+        if version < stored || (version == stored && digest != own_digest) {
             self.send_directory(link);
         } else if version > stored && round > 0 {
             // Report our version, so that the peer responds with its newer directory.
             let ack = self.ack(0);
             self.send(link, &ack);
         }
+
         self.refresh_if_lease_held();
     }
 
@@ -201,7 +209,8 @@ impl Cluster {
             return;
         };
         if !membership.votes.contains_key(peer) {
-            let (term, version) = (membership.election.term_and_vote().0, membership.stored.0);
+            let term = membership.election.term_and_vote().0;
+            let version = membership.stored.0;
             self.send(link, &ClusterMessage::RequestVote { term, version });
         }
     }
@@ -240,11 +249,13 @@ impl Cluster {
             debug!(%peer, "dropping REQUEST_VOTE from a non-member or a convicted controller");
             return;
         }
+
         if version < membership.stored.0 {
             // Raft's election restriction: a candidate must have every committed directory. It asks
             // again after receiving ours.
             return self.send_directory(link);
         }
+
         // Other members may campaign only after the backup has had its chance.
         let has_priority = directory.is_controller_or_backup(&peer);
         let already_voted = membership.election.term_and_vote() == (term, Some(peer));
@@ -252,6 +263,7 @@ impl Cluster {
             debug!(%peer, "dropping REQUEST_VOTE while the backup has priority");
             return;
         }
+
         match membership.election.grant_vote(now, peer, term) {
             Ok(()) => self.persist_membership(AfterPersist::SendVote(link, term, peer)),
             Err(VoteRefusal::StaleTerm(term)) => {
@@ -278,21 +290,24 @@ impl Cluster {
     /// Handles an election vote for this bot. Once a majority has voted, this bot becomes the
     /// cluster's controller, and publishes a member list that includes the signed votes as proof.
     pub(super) fn handle_vote(&mut self, peer: BotId, term: Term, signature: [u8; 64]) {
-        let (now, own_id) = (self.now.instant, self.own_id);
+        let now = self.now.instant;
+        let own_id = self.own_id;
         let Some(membership) = &self.membership else {
             return;
         };
+
         let is_requested =
             membership.election.is_candidate() && membership.election.term_and_vote().0 == term;
-        let signed_bytes = vote_bytes(&membership.signed.directory.cluster, term, &own_id);
         if !is_requested {
             trace!(%peer, "dropping VOTE for a campaign that has ended");
             return;
         }
+        let signed_bytes = vote_bytes(&membership.signed.directory.cluster, term, &own_id);
         if !self.verify(&peer, "vote", &signed_bytes, &signature) {
             debug!(%peer, "dropping VOTE with an invalid signature");
             return;
         }
+
         let own_vote = self.sign("vote", &signed_bytes);
         let Some(membership) = &mut self.membership else {
             return;
@@ -304,6 +319,9 @@ impl Cluster {
         if !membership.election.handle_vote(now, peer, term, &keys) {
             return;
         }
+
+        // This bot has won. The first directory of its term carries the votes, without which the
+        // members would not adopt it.
         let mut next = membership.signed.directory.clone();
         next.controller = own_id;
         next.version = DirectoryVersion { term, index: 0 };
@@ -316,6 +334,7 @@ impl Cluster {
             .iter()
             .map(|(key, signature)| (*key, *signature))
             .collect();
+
         // G-16: measure the members' inactivity from the start of this term.
         for last_seen in membership.last_seen.values_mut() {
             *last_seen = (now, DirectoryVersion::default());
@@ -331,6 +350,7 @@ impl Cluster {
         let Some(membership) = &mut self.membership else {
             return;
         };
+
         let election = &mut membership.election;
         let is_leading = election.is_controller() || election.is_candidate();
         // G-14: rate limit campaigns, so that one member cannot force continuous elections.
@@ -339,6 +359,7 @@ impl Cluster {
         } else {
             self.config.lease / 6
         };
+
         if is_leading
             && now.since(membership.campaign_started_at) >= min_interval
             && term >= election.term_and_vote().0

@@ -249,6 +249,7 @@ impl Cluster {
             after_persist: VecDeque::new(),
             outbox: VecDeque::new(),
         };
+
         for (key, value) in stored_items {
             let Ok(body) = storage::decode_item(&cluster.own_id, &key, &value) else {
                 debug!(
@@ -257,6 +258,7 @@ impl Cluster {
                 );
                 continue;
             };
+
             let is_restored = if key == MEMBERSHIP_KEY {
                 cluster.restore_membership(&body).is_some()
             } else if key.starts_with(FRIEND_KEY_PREFIX.as_bytes()) {
@@ -268,6 +270,7 @@ impl Cluster {
                 warn!(?key, "skipping malformed storage item");
             }
         }
+
         cluster.drive();
         cluster
     }
@@ -319,6 +322,7 @@ impl Cluster {
                 }
             }
         }
+
         self.drive();
     }
 
@@ -358,6 +362,7 @@ impl Cluster {
         } else {
             (friend, &self.own_id)
         };
+
         let hash = sha256(&[
             b"interbot cluster friends 1\0",
             lower.as_bytes(),
@@ -398,8 +403,10 @@ impl Cluster {
         let instant = self.now.instant.max(now.instant);
         let elapsed_ms =
             u64::try_from(instant.since(self.now.instant).as_millis()).unwrap_or(u64::MAX);
-        let was_suspended = now.wall.0.saturating_sub(self.now.wall.0)
-            > elapsed_ms.saturating_add(SUSPEND_THRESHOLD_MS);
+        let wall_elapsed_ms = now.wall.0.saturating_sub(self.now.wall.0);
+        // The monotonic clock may stand still during a suspend, while the wall clock goes on.
+        let was_suspended = wall_elapsed_ms > elapsed_ms.saturating_add(SUSPEND_THRESHOLD_MS);
+
         self.now = Now {
             instant,
             wall: now.wall,
@@ -428,7 +435,8 @@ impl Cluster {
     /// Queues a storage write for the host to perform, and returns the write's id.
     fn persist(&mut self, key: impl Into<Bytes>, value: Bytes) -> u64 {
         self.last_write += 1;
-        let (write, key) = (self.last_write, key.into());
+        let write = self.last_write;
+        let key = key.into();
         self.outbox
             .push_back(ClusterAction::Persist { write, key, value });
         write
@@ -452,16 +460,17 @@ impl Cluster {
             is_dialled,
             ..
         } = *link_state;
+
         let is_controller_link = purpose == LinkPurpose::Controller && !self.is_relay();
         if is_controller_link && MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             return self.handle_plumtree_message(link, bytes);
         }
+
         let message = M::decode(bytes).map_err(|_| PeerError::BadMessage)?;
-        let is_from_controller = || {
-            self.directory()
-                .is_some_and(|directory| directory.controller == peer)
-        };
         match (purpose, message) {
+            (LinkPurpose::Member, message) => self.dispatch_member_message(link, peer, message)?,
+
+            // Joining, first as the relay sees it, and then as its clients do.
             (LinkPurpose::JoinRequest, M::Join { port, name, nonce }) => {
                 self.handle_join(link, port, name, nonce)
             }
@@ -490,6 +499,14 @@ impl Cluster {
                     self.handle_availability(link, applicant);
                 }
             }
+            (LinkPurpose::EntryPoint, M::Directory(directory)) => {
+                self.handle_directory(link, *directory)?
+            }
+            (LinkPurpose::EntryPoint, _) => {
+                debug!(?link, %peer, "dropping message that does not apply in the current role");
+            }
+
+            // The overlay of controllers.
             (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(controllers)) => {
                 // G-20: any bot can open a controller link, and would fill the list with itself.
                 if is_dialled {
@@ -506,29 +523,8 @@ impl Cluster {
             ) if is_controller_link => {
                 self.handle_broadcast(link, message, bytes)?;
             }
-            (
-                LinkPurpose::Member,
-                M::JoinStatus {
-                    applicant,
-                    signature: Some(signature),
-                    ..
-                },
-            ) if self.is_controller() => {
-                self.handle_arrival(applicant, signature);
-            }
-            (
-                LinkPurpose::Member,
-                M::JoinStatus {
-                    applicant,
-                    signature: None,
-                    ..
-                },
-            ) if is_from_controller() => {
-                self.reject_applicant(applicant);
-            }
-            (LinkPurpose::EntryPoint | LinkPurpose::Member, M::Directory(directory)) => {
-                self.handle_directory(link, *directory)?
-            }
+
+            // Direct links between bots of any two clusters.
             (LinkPurpose::Friend, M::Text(segment)) => {
                 self.handle_segment(peer, friends::Path::Direct(link), segment)
             }
@@ -540,23 +536,47 @@ impl Cluster {
                     key,
                 },
             ) => self.handle_ballot(link, cluster, members, key),
-            (LinkPurpose::Member, M::Controllers(controllers)) if is_from_controller() => {
+            _ => return Err(PeerError::BadMessage),
+        }
+        Ok(())
+    }
+
+    /// Dispatches a message from a member of this bot's cluster, according to the roles of both.
+    fn dispatch_member_message(
+        &mut self,
+        link: LinkId,
+        peer: BotId,
+        message: ClusterMessage,
+    ) -> Result<(), PeerError> {
+        use ClusterMessage as M;
+        let is_from_controller = self
+            .directory()
+            .is_some_and(|directory| directory.controller == peer);
+
+        match message {
+            // Changes of membership.
+            M::Expect(applicant) if is_from_controller => self.expect_applicant(applicant),
+            M::JoinStatus {
+                applicant,
+                signature: Some(signature),
+                ..
+            } if self.is_controller() => self.handle_arrival(applicant, signature),
+            M::JoinStatus {
+                applicant,
+                signature: None,
+                ..
+            } if is_from_controller => self.reject_applicant(applicant),
+            M::Directory(directory) => self.handle_directory(link, *directory)?,
+
+            // Traffic from and to the rest of the network.
+            M::Controllers(controllers) if is_from_controller => {
                 self.handle_controllers(controllers)
             }
-            (LinkPurpose::Member, M::Expect(applicant)) if is_from_controller() => {
-                self.expect_applicant(applicant)
-            }
-            (LinkPurpose::Member, M::Poll(lookup, signature)) => {
-                self.handle_poll(&peer, lookup, signature)
-            }
-            (LinkPurpose::Member, M::Sealed { to, sealed })
-                if is_from_controller() && to == self.own_id =>
-            {
+            M::Poll(lookup, signature) => self.handle_poll(&peer, lookup, signature),
+            M::Sealed { to, sealed } if is_from_controller && to == self.own_id => {
                 self.handle_sealed(&sealed)
             }
-            (LinkPurpose::Member, message @ (M::Sealed { .. } | M::Lookup(_)))
-                if self.is_controller() =>
-            {
+            message @ (M::Sealed { .. } | M::Lookup(_)) if self.is_controller() => {
                 if self.check_receive_limit(link) {
                     // G-24: this bot signs the POLL, and would be convicted for a forged lookup.
                     if let M::Lookup(lookup) = &message
@@ -567,35 +587,28 @@ impl Cluster {
                     self.route(&message);
                 }
             }
-            (LinkPurpose::Member, M::Renew { version, round }) => {
-                self.handle_renew(link, peer, version, round)
-            }
-            (
-                LinkPurpose::Member,
-                M::Ack {
-                    version,
-                    digest,
-                    round,
-                },
-            ) => self.handle_ack(link, peer, version, digest, round),
-            (LinkPurpose::Member, M::RequestVote { term, version }) => {
+
+            // Leases and elections.
+            M::Renew { version, round } => self.handle_renew(link, peer, version, round),
+            M::Ack {
+                version,
+                digest,
+                round,
+            } => self.handle_ack(link, peer, version, digest, round),
+            M::RequestVote { term, version } => {
                 // Each vote costs a storage write.
                 if self.check_receive_limit(link) {
                     self.handle_request_vote(link, peer, term, version);
                 }
             }
-            (LinkPurpose::Member, M::Vote { term, signature }) => {
-                self.handle_vote(peer, term, signature)
-            }
-            (LinkPurpose::Member, M::StaleTerm { term }) => self.handle_stale_term(term),
-            (LinkPurpose::Member, M::Equivocation(directories)) => {
-                self.handle_equivocation(directories)
-            }
+            M::Vote { term, signature } => self.handle_vote(peer, term, signature),
+            M::StaleTerm { term } => self.handle_stale_term(term),
+            M::Equivocation(directories) => self.handle_equivocation(directories),
+
             // G-3: between members, a message that no longer applies is not a violation.
-            (LinkPurpose::EntryPoint | LinkPurpose::Member, _) => {
+            _ => {
                 debug!(?link, %peer, "dropping message that does not apply in the current role");
             }
-            _ => return Err(PeerError::BadMessage),
         }
         Ok(())
     }
@@ -608,9 +621,11 @@ impl Cluster {
                 self.timers.set(timer, None);
                 self.handle_timer(timer);
             }
+
             self.update_directory();
             self.maintain_links();
             self.schedule_election_timer();
+
             if self
                 .timers
                 .earliest()
@@ -619,6 +634,7 @@ impl Cluster {
                 break;
             }
         }
+
         if !self.is_relay() {
             self.drive_plumtree();
         }

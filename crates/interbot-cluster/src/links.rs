@@ -110,6 +110,7 @@ impl Cluster {
             debug!(peer = %incoming.key, ?code, "refusing inbound link");
         })?;
         self.resolve_duplicate(incoming.key, purpose, false)?;
+
         let link = self.add_link(
             incoming.key,
             purpose,
@@ -117,6 +118,7 @@ impl Cluster {
             false,
         );
         self.open_link(link, incoming.round_trip);
+
         // G-1: credentials of 64 bytes are an arrival signature.
         if let Ok(arrival) = incoming.credentials[..].try_into() {
             self.handle_applicant_link(link, incoming.key, arrival);
@@ -181,6 +183,7 @@ impl Cluster {
             },
             None => return self.authorize_cluster_link(incoming),
         };
+
         let same_purpose = || {
             self.links
                 .values()
@@ -208,6 +211,7 @@ impl Cluster {
         let now = self.now.instant;
         self.recent_applicants
             .retain(|(arrived_at, _)| now.since(*arrived_at) < SHORT_LINK_TIMEOUT);
+
         let same_prefix = self
             .recent_applicants
             .iter()
@@ -218,6 +222,7 @@ impl Cluster {
         {
             return Err(CloseCode::Full);
         }
+
         self.recent_applicants.push((now, ip));
         Ok((LinkPurpose::JoinRequest, 0))
     }
@@ -237,6 +242,7 @@ impl Cluster {
         if let Some(member) = membership.signed.directory.get(key) {
             return Ok((LinkPurpose::Member, member.address.port()));
         }
+
         let expected = membership
             .expected
             .get(key)
@@ -271,6 +277,7 @@ impl Cluster {
             }
             session.failures += 1;
         }
+
         let is_voter = self
             .lookup
             .as_ref()
@@ -302,6 +309,7 @@ impl Cluster {
         if purpose == LinkPurpose::Friend {
             return Ok(());
         }
+
         let is_duplicate =
             |link_state: &ClusterLink| link_state.peer == peer && link_state.purpose == purpose;
         let Some((old, link_state)) = self
@@ -311,7 +319,10 @@ impl Cluster {
         else {
             return Ok(());
         };
-        if link_state.is_dialled != is_dialled && (self.own_id < peer) != is_dialled {
+
+        let is_crossing = link_state.is_dialled != is_dialled;
+        let is_dialled_by_lower_id = (self.own_id < peer) == is_dialled;
+        if is_crossing && !is_dialled_by_lower_id {
             debug!(%peer, ?purpose, "keeping the link that the lower id dialled");
             return Err(CloseCode::AlreadyConnected);
         }
@@ -327,7 +338,9 @@ impl Cluster {
         is_dialled: bool,
     ) -> LinkId {
         self.last_link += 1;
-        let (link, now) = (LinkId(self.last_link), self.now.instant);
+        let link = LinkId(self.last_link);
+        let now = self.now.instant;
+
         let is_forwarding = matches!(purpose, LinkPurpose::Controller | LinkPurpose::Relay);
         let rate = if is_forwarding {
             FORWARDED_RECEIVE_RATE
@@ -335,6 +348,7 @@ impl Cluster {
             MEMBER_RECEIVE_RATE
         };
         let receive_limit = TokenBucket::new(rate, now);
+
         self.links.insert(
             link,
             ClusterLink {
@@ -377,24 +391,31 @@ impl Cluster {
             return;
         };
         link_state.is_open = true;
-        let (peer, purpose) = (link_state.peer, link_state.purpose);
-        let is_long_lived = matches!(
-            purpose,
-            LinkPurpose::Member | LinkPurpose::Controller | LinkPurpose::Friend
-        ) || purpose == LinkPurpose::Relay && self.membership.is_some();
+        let peer = link_state.peer;
+        let purpose = link_state.purpose;
+
+        let is_long_lived = match purpose {
+            LinkPurpose::Member | LinkPurpose::Controller | LinkPurpose::Friend => true,
+            // An applicant needs the relay for one request only.
+            LinkPurpose::Relay => self.membership.is_some(),
+            _ => false,
+        };
         if is_long_lived {
             self.timers.set(Timer::Link(link), None);
         }
+
         self.dial_failures.remove(&peer);
         self.timers.set(Timer::Redial(peer), None);
+
         match purpose {
             LinkPurpose::Member => self.handle_member_link_up(link, peer),
             LinkPurpose::Controller => self.handle_controller_link_up(link, round_trip),
             LinkPurpose::Relay if self.membership.is_none() => {
                 // G-6: every JOIN has a fresh nonce.
                 self.random.fill(&mut self.join_nonce);
-                let (port, name, nonce) =
-                    (self.config.port, self.config.name.clone(), self.join_nonce);
+                let port = self.config.port;
+                let name = self.config.name.clone();
+                let nonce = self.join_nonce;
                 self.send(link, &ClusterMessage::Join { port, name, nonce });
             }
             LinkPurpose::Probe => {
@@ -413,6 +434,7 @@ impl Cluster {
         let Some(link_state) = self.remove_link(link) else {
             return;
         };
+
         match link_state.purpose {
             LinkPurpose::Member if refused == Some(CloseCode::UnknownMember) => {
                 let is_from_controller = self
@@ -445,12 +467,12 @@ impl Cluster {
             }
             _ => {}
         }
-        if link_state.is_dialled
-            && matches!(
-                link_state.purpose,
-                LinkPurpose::Member | LinkPurpose::Relay | LinkPurpose::Controller
-            )
-        {
+
+        let is_maintained = matches!(
+            link_state.purpose,
+            LinkPurpose::Member | LinkPurpose::Relay | LinkPurpose::Controller
+        );
+        if link_state.is_dialled && is_maintained {
             self.schedule_redial(link_state.peer);
         }
     }
@@ -533,6 +555,7 @@ impl Cluster {
         };
         let directory = &membership.signed.directory;
         let is_controller = membership.election.is_controller();
+
         // G-2: an ordinary member links only to the controller and the backup.
         let dials_all =
             membership.election.is_candidate() || directory.is_controller_or_backup(&self.own_id);
@@ -543,6 +566,7 @@ impl Cluster {
         let mut desired: Vec<_> = others
             .map(|member| (member.key, member.address, LinkPurpose::Member))
             .collect();
+
         if is_controller {
             desired.extend(relay);
             let controller_links = || {
@@ -553,13 +577,11 @@ impl Cluster {
             let others = self.known_controllers.values().filter(|member| {
                 controller_links().all(|link_state| link_state.peer != member.key)
             });
+
             // G-20: count only outbound links, because an attacker could eclipse this bot with
             // inbound ones.
-            let missing = TARGET_CONTROLLER_LINKS.saturating_sub(
-                controller_links()
-                    .filter(|link_state| link_state.is_dialled)
-                    .count(),
-            );
+            let outbound = controller_links().filter(|link_state| link_state.is_dialled);
+            let missing = TARGET_CONTROLLER_LINKS.saturating_sub(outbound.count());
             desired.extend(
                 others
                     .take(missing)
@@ -574,9 +596,15 @@ impl Cluster {
         if self.is_relay() {
             return;
         }
-        let (desired, is_controller) = (self.desired_links(), self.is_controller());
+
+        let desired = self.desired_links();
         self.dial_failures
             .retain(|key, _| desired.iter().any(|(desired, ..)| desired == key));
+        self.close_obsolete_links(&desired);
+        self.dial_missing_links(&desired);
+    }
+
+    fn close_obsolete_links(&mut self, desired: &[(BotId, SocketAddr, LinkPurpose)]) {
         let is_desired = |link_state: &ClusterLink| {
             desired
                 .iter()
@@ -588,13 +616,15 @@ impl Cluster {
                 .is_some_and(|membership| membership.signed.directory.get(key).is_some())
         };
         let is_obsolete = |link_state: &ClusterLink| match link_state.purpose {
+            // The peer may need a link that it has dialled, for example as a candidate.
             LinkPurpose::Member => {
-                link_state.is_dialled && !is_desired(link_state) || !is_member(&link_state.peer)
+                (link_state.is_dialled && !is_desired(link_state)) || !is_member(&link_state.peer)
             }
             LinkPurpose::Relay => !is_desired(link_state),
-            LinkPurpose::Controller => !is_controller,
+            LinkPurpose::Controller => !self.is_controller(),
             _ => false,
         };
+
         let obsolete: Vec<LinkId> = self
             .links
             .iter()
@@ -604,7 +634,10 @@ impl Cluster {
         for link in obsolete {
             self.close(link, CloseCode::GoingAway);
         }
-        for (key, address, purpose) in desired {
+    }
+
+    fn dial_missing_links(&mut self, desired: &[(BotId, SocketAddr, LinkPurpose)]) {
+        for &(key, address, purpose) in desired {
             let has_link = self
                 .links
                 .values()
@@ -612,6 +645,7 @@ impl Cluster {
             if has_link || self.timers.get(Timer::Redial(key)).is_some() {
                 continue;
             }
+
             if purpose == LinkPurpose::Member
                 && self.expects_dial_from(&key)
                 && !self.dial_failures.contains_key(&key)
@@ -624,15 +658,13 @@ impl Cluster {
                 );
                 continue;
             }
+
+            // G-1: a controller identifies itself as one by presenting its listening port.
             let port = self.config.port.to_be_bytes();
             let presents_port = purpose == LinkPurpose::Controller
-                || purpose == LinkPurpose::Relay && is_controller;
-            self.dial(
-                key,
-                address,
-                purpose,
-                if presents_port { &port } else { &[] },
-            );
+                || (purpose == LinkPurpose::Relay && self.is_controller());
+            let credentials: &[u8] = if presents_port { &port } else { &[] };
+            self.dial(key, address, purpose, credentials);
         }
     }
 

@@ -121,6 +121,7 @@ impl ClusterMembership {
         if !self.election.can_act(now) || !self.is_committed() {
             return None;
         }
+
         let mut next = self.signed.directory.clone();
         let removal_timeout = self.election.lease().duration * REMOVAL_LEASES;
         let should_remove = |key: &BotId| {
@@ -148,23 +149,34 @@ impl ClusterMembership {
         {
             *member = moved;
         }
+
+        next.backup = self.choose_backup(now, &next);
+        next.version.index += 1;
+
+        let is_changed = next.backup != self.signed.directory.backup
+            || next.members != self.signed.directory.members;
+        is_changed.then_some(next)
+    }
+
+    /// Keeps the backup of `next` if it is responsive. Otherwise prefers the oldest responsive
+    /// member.
+    fn choose_backup(&self, now: Instant, next: &Directory) -> Option<BotId> {
+        if let Some(backup) = next.backup
+            && next.get(&backup).is_some()
+            && self.is_responsive(now, &backup)
+        {
+            return Some(backup);
+        }
+
         let others = || {
             next.members
                 .iter()
                 .map(|member| member.key)
                 .filter(|key| *key != next.controller)
         };
-        // Keep a responsive backup. Otherwise prefer the oldest responsive member.
-        let backup = next
-            .backup
-            .filter(|key| next.get(key).is_some() && self.is_responsive(now, key));
-        next.backup = backup
-            .or_else(|| others().find(|key| self.is_responsive(now, key)))
-            .or_else(|| others().next());
-        next.version.index += 1;
-        let is_changed = next.backup != self.signed.directory.backup
-            || next.members != self.signed.directory.members;
-        is_changed.then_some(next)
+        others()
+            .find(|key| self.is_responsive(now, key))
+            .or_else(|| others().next())
     }
 }
 
@@ -184,6 +196,7 @@ impl Cluster {
             vote,
             is_controller,
         );
+
         self.join_state = JoinState::Idle;
         let stored = signed_directory.stamp();
         self.membership = Some(ClusterMembership::new(signed_directory, election, now).into());
@@ -221,6 +234,7 @@ impl Cluster {
         let vote = vote.as_ref().map_or(&[0; 32], BotId::as_bytes);
         let signed_directory = ClusterMessage::Directory(membership.signed.clone().into()).encode();
         let body = [&term.0.to_be_bytes()[..], vote, &signed_directory].concat();
+
         let write = self.persist(
             MEMBERSHIP_KEY,
             storage::encode_item(&self.own_id, MEMBERSHIP_KEY, &body),
@@ -240,12 +254,14 @@ impl Cluster {
         };
         let term = Term(u64::from_be_bytes(*term));
         let vote = (*vote != [0; 32]).then_some(BotId::from_bytes_unchecked(*vote));
+
         let now = self.now.instant;
         let lease = Lease::new(self.config.lease);
         let version = signed_directory.directory.version;
         let is_controller =
             signed_directory.directory.controller == self.own_id && version.term == term;
         let election = Election::new(self.own_id, lease, now, term, vote, is_controller);
+
         self.address = signed_directory
             .directory
             .get(&self.own_id)
@@ -261,7 +277,8 @@ impl Cluster {
     /// Publishes the next version of the member list if this bot is the controller and a change is
     /// due.
     pub(super) fn update_directory(&mut self) {
-        let (now, moved) = (self.now.instant, self.moved_member());
+        let now = self.now.instant;
+        let moved = self.moved_member();
         let Some(membership) = self
             .membership
             .as_mut()
@@ -272,6 +289,8 @@ impl Cluster {
         let Some(next) = membership.next_directory(now, moved) else {
             return;
         };
+
+        // Publishing forgets the arrival of an admitted applicant, so take its signature first.
         let votes = membership.signed.votes.clone();
         let admitted = membership
             .arrivals
@@ -279,6 +298,7 @@ impl Cluster {
             .filter(|(key, _)| next.get(key).is_some());
         let admitted = admitted.map(|(key, signature)| (*key, Some(*signature)));
         self.publish_directory(next, votes);
+
         if let Some((applicant, signature)) = admitted {
             // G-7: the other clusters can stop expecting the applicant.
             self.broadcast(&ClusterMessage::JoinStatus {
@@ -295,6 +315,7 @@ impl Cluster {
         if !self.config.checks_addresses {
             return None;
         }
+
         let directory = self.directory()?;
         let is_inbound_member = |link_state: &&ClusterLink| {
             link_state.purpose == LinkPurpose::Member
@@ -333,6 +354,7 @@ impl Cluster {
         let Some(membership) = &mut self.membership else {
             return;
         };
+
         let controller = signed_directory.directory.controller;
         self.address = signed_directory
             .directory
@@ -340,6 +362,7 @@ impl Cluster {
             .map(|entry| entry.address);
         membership.election.follow(now, controller, stored.0.term);
         let before = core::mem::replace(&mut membership.signed, signed_directory).directory;
+
         membership.last_seen.retain(|key, _| keys.contains(key));
         for key in &keys {
             membership
@@ -350,6 +373,7 @@ impl Cluster {
         for key in &keys {
             self.forget_applicant(key);
         }
+
         self.persist_membership(AfterPersist::AnnounceDirectory(stored));
         if before.controller != controller {
             self.notify(ClusterEvent::ControllerChanged(controller));
@@ -380,6 +404,7 @@ impl Cluster {
         } = &signed_directory.directory;
         let signed_bytes = vote_bytes(cluster, version.term, controller);
         let members = self.directory().map(Directory::keys).unwrap_or_default();
+
         let votes = signed_directory
             .votes
             .iter()
@@ -403,17 +428,22 @@ impl Cluster {
             self.handle_first_directory(link, new);
             return Ok(());
         };
-        let (old, next) = (&membership.signed.directory, &new.directory);
+
+        let old = &membership.signed.directory;
+        let next = &new.directory;
         if next.cluster != old.cluster {
             debug!(?link, "dropping DIRECTORY of another cluster");
             return Ok(());
         }
-        let (known, received) = (old.version, next.version);
+
+        let known = old.version;
+        let received = next.version;
         let is_same_term = received.term == known.term && next.controller == old.controller;
         // G-17: adopting a convicted controller's directory would renew the grant to it.
         let is_successor = received > known
             && membership.convicted != Some(next.controller)
-            && (is_same_term || received.term > known.term && self.verify_election(&new));
+            && (is_same_term || (received.term > known.term && self.verify_election(&new)));
+
         if is_same_term && received == known && new.bytes != membership.signed.bytes {
             // G-17: the controller signed two different directories for one version.
             let directories = [membership.signed.clone(), new];
@@ -438,10 +468,12 @@ impl Cluster {
     /// The controller sends the list to its members. A member sends an ACK, and forwards the list
     /// to newly admitted bots that joined through it.
     pub(super) fn announce_directory(&mut self, stored: DirectoryStamp) {
-        let (now, own_id) = (self.now.instant, self.own_id);
+        let now = self.now.instant;
+        let own_id = self.own_id;
         let Some(membership) = &mut self.membership else {
             return;
         };
+
         membership.stored = stored;
         membership.last_seen.insert(own_id, (now, stored.0));
         let directory = &membership.signed.directory;
@@ -449,7 +481,9 @@ impl Cluster {
             // A newer directory is being written, and is announced in place of this one.
             return;
         }
-        let (is_controller, backup) = (directory.controller == own_id, directory.backup);
+
+        let is_controller = directory.controller == own_id;
+        let backup = directory.backup;
         let bytes = ClusterMessage::Directory(membership.signed.clone().into()).encode();
         let mut recipients = Vec::new();
         for (link, link_state) in self
@@ -473,6 +507,7 @@ impl Cluster {
         for link in recipients {
             self.send_bytes(link, bytes.clone());
         }
+
         if is_controller {
             self.send_controllers_to_backup();
         } else {
@@ -520,6 +555,7 @@ impl Cluster {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
         };
+
         let [first, second] = &*directories;
         let conflicts = first.directory.cluster == second.directory.cluster
             && first.directory.version == second.directory.version
@@ -527,6 +563,7 @@ impl Cluster {
         let is_authentic = |signed: &SignedDirectory| {
             signed.directory.controller == controller && self.verify_directory(signed)
         };
+
         if is_authentic(first) && is_authentic(second) && conflicts {
             self.convict_controller(&ClusterMessage::Equivocation(directories));
         } else {

@@ -82,10 +82,13 @@ impl KeyLookup {
 
     fn read(bytes: &[u8], signature: [u8; 64]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let (requester, address, password) = (*r.array()?, read_address(&mut r)?, *r.array()?);
+        let requester = *r.array()?;
+        let address = read_address(&mut r)?;
+        let password = *r.array()?;
         if !is_wire_key(&requester) {
             return Err(DecodeError);
         }
+
         let handle = core::str::from_utf8(r.rest()).map_err(|_| DecodeError)?;
         let lookup = Self::new(
             BotId::from_bytes_unchecked(requester),
@@ -242,7 +245,8 @@ fn read_lookup(r: &mut CborReader<'_>) -> Result<KeyLookup, CborError> {
 }
 
 fn read_directory(r: &mut CborReader<'_>, has_votes: bool) -> Result<SignedDirectory, CborError> {
-    let (bytes, signature) = (r.bytes()?, *r.byte_array()?);
+    let bytes = r.bytes()?;
+    let signature = *r.byte_array()?;
     let votes = if has_votes { r.bytes()? } else { &[] };
     SignedDirectory::read(bytes, signature, votes).map_err(|DecodeError| CborError::OutOfRange)
 }
@@ -271,6 +275,9 @@ impl ClusterMessage {
     /// Decodes a message, and rejects any encoding that is not canonical.
     pub(super) fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         let r = &mut CborReader::new(bytes);
+
+        // A message is an array whose first element is its type. The patterns are the array's
+        // length and that type.
         let message = match (r.array()?, r.uint()?) {
             (4, JOIN) => {
                 let port = u16::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
@@ -292,7 +299,9 @@ impl ClusterMessage {
             },
             (3, EXPECT) => Self::Expect(read_applicant(r)?),
             (4, JOIN_STATUS) => {
-                let (applicant, controller, signature) = (read_key(r)?, read_key(r)?, r.bytes()?);
+                let applicant = read_key(r)?;
+                let controller = read_key(r)?;
+                let signature = r.bytes()?;
                 let signature = match signature {
                     [] => None,
                     bytes => Some(bytes.try_into().map_err(|_| CborError::OutOfRange)?),
@@ -332,7 +341,9 @@ impl ClusterMessage {
             (3, LOOKUP) => Self::Lookup(read_lookup(r)?),
             (4, POLL) => Self::Poll(read_lookup(r)?, *r.byte_array()?),
             (4, BALLOT) => {
-                let (cluster, members, key) = (ClusterId(*r.byte_array()?), r.u8()?, read_key(r)?);
+                let cluster = ClusterId(*r.byte_array()?);
+                let members = r.u8()?;
+                let key = read_key(r)?;
                 if !(1..=MAX_CLUSTER_SIZE).contains(&usize::from(members)) {
                     return Err(CborError::OutOfRange);
                 }
@@ -353,6 +364,7 @@ impl ClusterMessage {
             ])),
             _ => return Err(CborError::OutOfRange),
         };
+
         r.end()?;
         Ok(message)
     }

@@ -48,10 +48,12 @@ impl Cluster {
             debug!(?link, "dropping repeated JOIN");
             return;
         };
+
         // G-4: use the observed IP address, so that an applicant cannot claim another.
         let key = link_state.peer;
         let address = SocketAddr::new(link_state.address.ip().to_canonical(), port);
         let applicant = ClusterMember { key, address, name };
+
         let awaited: BTreeSet<LinkId> = self
             .links_of(LinkPurpose::Controller)
             .into_iter()
@@ -65,6 +67,7 @@ impl Cluster {
         for controller in &awaited {
             self.send_bytes(*controller, request.clone());
         }
+
         self.pending_joins.insert(
             key,
             PendingJoin {
@@ -79,6 +82,8 @@ impl Cluster {
             Timer::PendingJoin(key),
             Some(self.now.instant + AVAILABILITY_TIMEOUT),
         );
+
+        // If no controller is linked, there is nothing to wait for.
         self.finish_join(key, false);
     }
 
@@ -99,8 +104,10 @@ impl Cluster {
             debug!(%controller, "dropping late or unsolicited REFERRAL");
             return;
         };
+
         pending.awaited.remove(&from);
         if !entry_points.is_empty() {
+            // Replacing the choice with probability 1/n gives all n clusters the same chance.
             pending.referrals += 1;
             if self.random.below(pending.referrals) == 0 {
                 pending.chosen = Some((controller, entry_points));
@@ -112,13 +119,12 @@ impl Cluster {
     /// Tells a joining bot which cluster to enter (REFERRAL), once all controllers have reported
     /// whether they have room or the wait for them has timed out.
     pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
-        if !self
-            .pending_joins
-            .get(&key)
-            .is_some_and(|pending| timed_out || pending.awaited.is_empty())
-        {
+        let pending = self.pending_joins.get(&key);
+        let is_due = pending.is_some_and(|pending| timed_out || pending.awaited.is_empty());
+        if !is_due {
             return;
         }
+
         let Some(PendingJoin {
             link,
             applicant,
@@ -128,6 +134,7 @@ impl Cluster {
         else {
             return;
         };
+
         self.timers.set(Timer::PendingJoin(key), None);
         let (controller, entry_points) = chosen.unwrap_or((self.own_id, Vec::new()));
         self.send(
@@ -156,6 +163,7 @@ impl Cluster {
                 name: String::new(),
             })
             .collect();
+
         self.random
             .retain_sample(&mut known, MAX_LISTED_CONTROLLERS);
         self.send(to, &ClusterMessage::Controllers(known));

@@ -79,10 +79,12 @@ impl TextStream {
             self.confirmed += 1;
             self.waiting_since = (!self.unconfirmed.is_empty()).then_some(now);
         }
+
         if self.accepted.checked_add(1) == Some(segment.number) {
             self.accepted = segment.number;
             return Verdict::Deliver;
         }
+
         let is_duplicate = (1..=self.accepted).contains(&segment.number);
         let is_due = |at| now.since(at) >= REPEATED_ACK_INTERVAL;
         if is_duplicate && self.ack_repeated_at.is_none_or(is_due) {

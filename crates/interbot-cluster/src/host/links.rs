@@ -58,7 +58,8 @@ impl LinkStream {
 impl Host {
     pub(super) fn accept(&mut self, connection: Connection) {
         self.evict_unauthorized(connection.source());
-        let (handshake, now) = (self.handshake.clone(), self.clock.now().instant);
+        let handshake = self.handshake.clone();
+        let now = self.clock.now().instant;
         let stream = self.add_stream(connection, None, |binding| {
             Link::accept(handshake, now, random_seed(), binding)
         });
@@ -75,6 +76,8 @@ impl Host {
         if unauthorized().count() < MAX_UNAUTHORIZED {
             return;
         }
+
+        // Streams are ordered by age, and the first of several minima wins.
         let prefix = source.map(source_prefix);
         let oldest =
             unauthorized().min_by_key(|(_, stream)| stream.source.map(source_prefix) != prefix);
@@ -98,11 +101,13 @@ impl Host {
                 return self.cluster.handle_link_down(now, id, None);
             }
         };
+
         let mut params = PeerParams::default();
         params.credentials = credentials;
         let handshake = LinkConfig::clone(&self.handshake)
             .with_params(params)
             .expect("the credentials are short");
+
         let stream = self.add_stream(connection, Some((id, peer)), |binding| {
             Link::dial(
                 Arc::new(handshake),
@@ -123,8 +128,10 @@ impl Host {
         new_link: impl FnOnce(ChannelBinding) -> Link,
     ) -> StreamId {
         self.last_stream += 1;
-        let (source, (id, dialled)) = (connection.source(), dial.unzip());
+        let source = connection.source();
+        let (id, dialled) = dial.unzip();
         let (stream, binding) = connection.into_parts();
+
         let (outgoing, queue) = mpsc::channel(MAX_QUEUED_WRITES);
         self.tasks.spawn(stream::run(
             self.last_stream,
@@ -132,6 +139,7 @@ impl Host {
             queue,
             self.input_sender.clone(),
         ));
+
         let link = new_link(binding);
         self.streams.insert(
             self.last_stream,
@@ -176,6 +184,7 @@ impl Host {
                 return false;
             }
         };
+
         match (action, stream.id) {
             (LinkAction::Send(bytes), _) => {
                 if !stream.write(bytes) {
@@ -240,12 +249,20 @@ impl Host {
     }
 
     pub(super) fn send(&mut self, id: LinkId, bytes: &[u8]) {
-        if let Some(&Route::Stream(stream_id)) = self.routes.get(&id)
-            && let Some(stream) = self.streams.get_mut(&stream_id)
-            // A link that the peer has closed still has to report the close code.
-            && !stream.link.is_closed()
-            && !(stream.link.send(self.clock.now().instant, bytes).is_ok() && stream.flush())
-        {
+        let Some(&Route::Stream(stream_id)) = self.routes.get(&id) else {
+            return;
+        };
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
+            return;
+        };
+        // A link that the peer has closed still has to report the close code.
+        if stream.link.is_closed() {
+            return;
+        }
+
+        let now = self.clock.now().instant;
+        let is_queued = stream.link.send(now, bytes).is_ok() && stream.flush();
+        if !is_queued {
             self.disconnect(stream_id, None);
         }
     }
@@ -277,6 +294,7 @@ impl Host {
             return;
         };
         stream.flush();
+
         if let Some(peer) = stream.dialled {
             let reason = match refused {
                 Some(CloseCode::Full) => "it has too many requests",
@@ -284,6 +302,7 @@ impl Host {
             };
             self.report_failed_dial(peer, reason);
         }
+
         if let Some(id) = stream.id {
             self.routes.remove(&id);
             self.cluster.handle_link_down(self.clock.now(), id, refused);

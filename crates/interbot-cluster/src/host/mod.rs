@@ -120,16 +120,21 @@ impl Host {
     ) -> Result<Self, Error> {
         let items = storage.load().map_err(storage_error)?;
         let items = items.into_iter().map(|item| (item.key, item.value));
+
         config.port = transport
             .local_address()
             .map_or(0, |address| address.port());
         let crypto = Arc::new(RustCrypto);
         let handshake = LinkConfig::new_with_crypto(crypto.clone(), identity, config.network)
             .with_prefer_aes(has_aes());
-        let (clock, transport, mut tasks) = (Clock::start(), Arc::new(transport), JoinSet::new());
+        let clock = Clock::start();
+
+        let transport = Arc::new(transport);
+        let mut tasks = JoinSet::new();
         let (accepted_sender, accepted) = mpsc::channel(QUEUE_LEN);
         let (input_sender, inputs) = mpsc::channel(QUEUE_LEN);
         tasks.spawn(transport::serve(transport.clone(), accepted_sender));
+
         let reports = storage.take_damage_reports();
         Ok(Self {
             relay: config.relay.map(|(key, _)| key),
@@ -182,7 +187,11 @@ impl Host {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
             }
+
+            // A `JoinSet` keeps finished tasks until they are joined.
             while self.tasks.try_join_next().is_some() {}
+
+            // Expired timers come before any input, so that a busy peer cannot delay them.
             let links = self.streams.values().filter_map(|stream| stream.wake_at);
             let wait = links
                 .chain(self.cluster.wake_at())
@@ -193,6 +202,7 @@ impl Host {
                 self.cluster.handle_timeout(self.clock.now());
                 continue;
             }
+
             tokio::select! {
                 Some(connection) = self.accepted.recv() => self.accept(connection),
                 Some(input) = self.inputs.recv() => match input {
@@ -249,7 +259,9 @@ impl Host {
             Some(relay) if relay.ip().is_loopback() => AddressFilter::UntrustedLocal,
             _ => AddressFilter::Untrusted,
         };
-        let (transport, inputs) = (self.transport.clone(), self.input_sender.clone());
+
+        let transport = self.transport.clone();
+        let inputs = self.input_sender.clone();
         // The state machine cancels a dial that takes too long.
         self.tasks.spawn(async move {
             let result = transport

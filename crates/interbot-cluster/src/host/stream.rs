@@ -25,6 +25,7 @@ pub(super) async fn run(
     inputs: Sender<Input>,
 ) {
     let (mut reader, mut writer) = tokio::io::split(stream);
+
     let read = async {
         loop {
             let mut bytes = BytesMut::with_capacity(READ_LEN);
@@ -35,6 +36,7 @@ pub(super) async fn run(
             }
         }
     };
+
     let write = async {
         while let Some(bytes) = outgoing.recv().await {
             let write = async {
@@ -48,6 +50,7 @@ pub(super) async fn run(
         let _ = timeout(LINGER, writer.shutdown()).await;
         sleep(LINGER).await;
     };
+
     tokio::select! {
         () = read => {}
         () = write => {}

@@ -124,29 +124,37 @@ impl Node {
                 "wait until it has joined",
             )
         })?;
-        let (cluster, term) = (cluster_name(directory), directory.version.term.0);
-        let (mut list, mut text) = (Vec::new(), format!("cluster {cluster}, term {term}"));
+
+        let cluster = cluster_name(directory);
+        let term = directory.version.term.0;
+        let mut list = Vec::new();
+        let mut text = format!("cluster {cluster}, term {term}");
         for member in &directory.members {
             let role = match member.key {
                 id if id == directory.controller => "controller",
                 id if Some(id) == directory.backup => "backup",
                 _ => "member",
             };
-            let (id, handle, address) = (member.key, member.handle(), member.address.to_string());
+            let id = member.key;
+            let handle = member.handle();
+            let address = member.address.to_string();
             let own = if id == self.id { "  (this node)" } else { "" };
             text += &format!("\n  {handle:<20} {role:<10} {address}{own}");
             list.push(
                 json!({"id": id.to_string(), "handle": handle, "role": role, "address": address}),
             );
         }
+
         let fields = json!({"cluster": cluster, "term": term, "members": list});
         Ok(self.output.emit("members", fields, &text)?)
     }
 
     fn list_friends(&self) -> Result<(), Failure> {
-        let (mut list, mut lines) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut lines = Vec::new();
         for id in self.host.cluster().friends() {
-            let (handle, code) = (self.friend_handle(id), self.host.cluster().safety_code(id));
+            let handle = self.friend_handle(id);
+            let code = self.host.cluster().safety_code(id);
             let is_connected = self.connected.contains(id);
             let state = if is_connected { "  (connected)" } else { "" };
             lines.push(format!("{handle:<20} safety code {code}{state}"));
@@ -157,6 +165,7 @@ impl Node {
         if lines.is_empty() {
             lines.push("no friends yet; type /add HANDLE".into());
         }
+
         Ok(self
             .output
             .emit("friends", json!({"friends": list}), &lines.join("\n"))?)
@@ -174,15 +183,15 @@ impl Node {
     pub(crate) fn add_friend(&mut self, id: BotId, name: &str) -> Result<(), Failure> {
         self.host
             .update(|cluster, now| cluster.add_named_friend(now, id, name))??;
-        let (handle, code) = (
-            self.friend_handle(&id),
-            self.host.cluster().safety_code(&id),
-        );
+
+        let handle = self.friend_handle(&id);
+        let code = self.host.cluster().safety_code(&id);
         self.output.emit(
             "friend_added",
             json!({"id": id.to_string(), "handle": handle, "safety_code": code}),
             &format!("added {handle}; its owner should see the safety code {code}"),
         )?;
+
         // The call appears there as a friend request. If it fails, the first message repeats it.
         let _ = self.host.update(|cluster, now| cluster.call(now, id))?;
         Ok(())
@@ -225,24 +234,28 @@ impl Node {
         if text.len() > MAX_TEXT_LEN {
             return Err(ClusterError::TextTooLong.into());
         }
-        match self.unsent.get(&friend).map(Vec::len) {
-            None => match self
-                .host
-                .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))?
-            {
-                Err(ClusterError::NotConnected) => self
-                    .host
-                    .update(|cluster, now| cluster.call(now, friend))??,
-                result => return Ok(result?),
-            },
-            Some(MAX_UNSENT..) => {
+
+        // A message must not overtake those that are already waiting.
+        if let Some(waiting) = self.unsent.get_mut(&friend) {
+            if waiting.len() >= MAX_UNSENT {
                 return Err(refused(
                     "too many messages are waiting",
                     "wait until the friend answers",
                 ));
             }
-            Some(_) => {}
+            waiting.push(text.into());
+            return Ok(());
         }
+
+        let result = self
+            .host
+            .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))?;
+        if result != Err(ClusterError::NotConnected) {
+            return Ok(result?);
+        }
+
+        self.host
+            .update(|cluster, now| cluster.call(now, friend))??;
         self.unsent.entry(friend).or_default().push(text.into());
         Ok(())
     }

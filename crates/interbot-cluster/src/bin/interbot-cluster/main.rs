@@ -115,6 +115,7 @@ async fn run_relay(args: CommonArgs, listen: &str, output: Output) -> Result<(),
     let config = ClusterConfig::new(CommunityId::from_name(&args.network), None, "relay", 0);
     // The relay stores nothing but its key.
     let mut host = Host::start(config, dir.identity(), transport, MemoryStorage::default())?;
+
     let id = dir.identity().id();
     let relay = format!("{id}@{}", reachable_address(local).unwrap_or(local));
     output.emit(
@@ -122,6 +123,7 @@ async fn run_relay(args: CommonArgs, listen: &str, output: Output) -> Result<(),
         json!({"id": id.to_string(), "address": local.to_string(), "relay": relay}),
         &format!("listening on {local}\nstart nodes with --relay {relay}"),
     )?;
+
     loop {
         host.next_event().await?;
     }
@@ -131,12 +133,14 @@ async fn run_node(args: NodeArgs, output: Output) -> Result<(), Error> {
     let relay = resolve_relay(&args.relay).await?;
     let (transport, local) = bind(&args.listen)?;
     let dir = DataDir::open_or_create(&args.common.data_dir)?;
+
     let network = CommunityId::from_name(&args.common.network);
     let mut config = ClusterConfig::new(network, Some(relay), &args.name, 0);
     config.max_members = args.max_members.into();
     config.lease = Duration::from_secs(args.lease);
     config.checks_addresses = !args.shared_addresses;
     let host = Host::start(config, dir.identity(), transport, dir.storage()?)?;
+
     let id = dir.identity().id();
     output.emit(
         "listening",
@@ -149,10 +153,8 @@ async fn run_node(args: NodeArgs, output: Output) -> Result<(), Error> {
 fn bind(address: &str) -> Result<(TcpTransport, SocketAddr), Error> {
     let transport = TcpTransport::bind(address).map_err(|error| error.context("--listen"))?;
     let local = transport.local_address();
-    Ok((
-        transport,
-        local.ok_or_else(|| Error::new(ErrorKind::Io, "the listener has no address"))?,
-    ))
+    let local = local.ok_or_else(|| Error::new(ErrorKind::Io, "the listener has no address"))?;
+    Ok((transport, local))
 }
 
 async fn resolve_relay(text: &str) -> Result<(BotId, SocketAddr), Error> {
@@ -163,15 +165,14 @@ async fn resolve_relay(text: &str) -> Result<(BotId, SocketAddr), Error> {
         .split_once('@')
         .ok_or_else(|| error(&"expected ID@HOST:PORT"))?;
     let id = id.parse().map_err(|problem| error(&problem))?;
+
     let resolved = tokio::net::lookup_host(address).await;
     let resolved =
         resolved.map_err(|cause| error(&format!("cannot resolve {address}: {cause}")))?;
     // The default listener is IPv4, and peers dial the address that the relay observes.
     let address = resolved.min_by_key(SocketAddr::is_ipv6);
-    Ok((
-        id,
-        address.ok_or_else(|| error(&"the host has no address"))?,
-    ))
+    let address = address.ok_or_else(|| error(&"the host has no address"))?;
+    Ok((id, address))
 }
 
 /// Reads standard input on a thread of its own, because such a read cannot be cancelled.

@@ -80,6 +80,7 @@ impl Node {
                 break;
             }
         }
+
         for (friend, text) in self.host.cluster().unconfirmed_texts() {
             self.report_unconfirmed(friend, text)?;
         }
@@ -157,7 +158,8 @@ impl Node {
                 self.report_unconfirmed(&friend, &text)
             }
             ClusterEvent::Text { friend, text } => {
-                let (name, text) = (self.friend_handle(&friend), String::from_utf8_lossy(&text));
+                let name = self.friend_handle(&friend);
+                let text = String::from_utf8_lossy(&text);
                 self.output.emit(
                     "message",
                     json!({"id": friend.to_string(), "handle": name, "text": text}),
@@ -187,18 +189,11 @@ impl Node {
             return Ok(());
         };
         let Some(old) = self.reported.replace(new.clone()) else {
-            (self.was_refused, self.relay_problem) = (false, None);
-            let (handle, count) = (member_handle(&new, &self.id), new.members.len());
-            self.output.emit(
-                "joined",
-                json!({"handle": handle, "cluster": cluster_name(&new), "members": count}),
-                &format!(
-                    "in cluster {} as {handle} (members: {count})",
-                    cluster_name(&new)
-                ),
-            )?;
-            return self.report_controller(&new);
+            self.was_refused = false;
+            self.relay_problem = None;
+            return self.report_joined(&new);
         };
+
         for (event, verb, from, to) in [
             ("member_joined", "joined", &new, &old),
             ("member_left", "left", &old, &new),
@@ -208,7 +203,8 @@ impl Node {
                 .iter()
                 .filter(|member| to.get(&member.key).is_none())
             {
-                let (handle, count) = (member.handle(), new.members.len());
+                let handle = member.handle();
+                let count = new.members.len();
                 self.output.emit(
                     event,
                     json!({"id": member.key.to_string(), "handle": handle, "members": count}),
@@ -216,14 +212,28 @@ impl Node {
                 )?;
             }
         }
+
         if old.controller != new.controller {
             self.report_controller(&new)?;
         }
         Ok(())
     }
 
+    fn report_joined(&self, directory: &Directory) -> Result<(), Error> {
+        let handle = member_handle(directory, &self.id);
+        let cluster = cluster_name(directory);
+        let count = directory.members.len();
+        self.output.emit(
+            "joined",
+            json!({"handle": handle, "cluster": cluster, "members": count}),
+            &format!("in cluster {cluster} as {handle} (members: {count})"),
+        )?;
+        self.report_controller(directory)
+    }
+
     fn report_controller(&self, directory: &Directory) -> Result<(), Error> {
-        let (id, term) = (directory.controller, directory.version.term.0);
+        let id = directory.controller;
+        let term = directory.version.term.0;
         let handle = member_handle(directory, &id);
         self.output.emit(
             "controller",
@@ -252,6 +262,7 @@ impl Node {
             };
             return self.output.error(&error);
         };
+
         self.output.emit(
             "key_confirmed",
             json!({"handle": handle, "id": key.to_string(), "votes": votes, "members": size}),
@@ -276,6 +287,7 @@ impl Node {
                 &format!("connected to {name} {route}"),
             )?;
         }
+
         for text in self.unsent.remove(&friend).unwrap_or_default() {
             match self.send(friend, &text) {
                 Err(Failure::Refused(error)) => {
