@@ -53,7 +53,8 @@ struct Pair {
 impl Pair {
     /// The client expects the server to be the bot `dialled`.
     fn new(configs: [LinkConfig; 2], seeds: [[u8; 32]; 2], dialled: BotId) -> Self {
-        let ([client, server], now) = (configs, Instant::ZERO);
+        let [client, server] = configs;
+        let now = Instant::ZERO;
         let ends = [
             Link::dial(client, now, seeds[0], ChannelBinding::None, dialled),
             Link::accept(server, now, seeds[1], ChannelBinding::None),
@@ -75,11 +76,13 @@ impl Pair {
         for end in &mut self.ends {
             end.handle(now, LinkInput::Timeout)?;
         }
+
         loop {
             let outputs = self.ends.each_mut().map(Link::poll);
             if let [Output::Idle { wake_at: a }, Output::Idle { wake_at: b }] = outputs {
                 return Ok(a.into_iter().chain(b).min());
             }
+
             for (end, output) in outputs.into_iter().enumerate() {
                 match output {
                     Output::Do(LinkAction::Send(bytes)) => {
@@ -105,15 +108,17 @@ proptest! {
     fn handshake_opens_only_unmodified_and_with_the_dialled_key(
         seeds in any::<[[u8; 32]; 2]>(),
         dialled in 1..=2_usize,
+        // Which of the four flights is damaged, if any, and in which bit.
         flip in proptest::option::of((0..4_usize, any::<Index>())),
     ) {
         let mut pair = Pair::new([0, 1].map(link_config), seeds, identity(dialled).id());
-        let mut flights = 0..;
+        let mut flight = 0;
         pair.run(Instant::ZERO, |bytes| {
-            if let (Some((target, bit)), Some(flight)) = (flip, flights.next()) && flight == target {
+            if let Some((target, bit)) = flip && flight == target {
                 let bit = bit.index(8 * bytes.len());
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
+            flight += 1;
         })?;
 
         let [client, server] = &pair.ends;
@@ -128,6 +133,8 @@ proptest! {
     fn challenge_returns_reversed_and_repeats_only_with_its_seed(seeds in vec(0..4_u8, 1..5)) {
         let mut seen = ChallengeCache::new();
         for (index, seed) in seeds.iter().enumerate() {
+            // The client's seed determines its challenge. The server's seed is always new, but it
+            // keeps its cache from one connection to the next.
             let link_seeds = [[*seed; 32], [100 + index as u8; 32]];
             let mut pair = Pair::new([0, 1].map(link_config), link_seeds, identity(1).id());
             pair.challenges = seen;
@@ -139,6 +146,7 @@ proptest! {
                 prop_assert_eq!(pair.closed, [None, Some(refusal)]);
                 continue;
             }
+
             let [client, server] = pair.ends.each_ref().map(|end| end.peer().expect("it is open"));
             prop_assert_eq!(&client.challenge, &server.challenge);
             prop_assert_eq!(&client.reply, &client.challenge.chars().rev().collect::<String>());
@@ -151,9 +159,12 @@ proptest! {
         timeouts in proptest::array::uniform2(prop_oneof![Just(35_000), 1_000..35_000_u64]),
         cut in 0..200_000_u64,
     ) {
-        let (timeouts, cut) = (timeouts.map(Duration::from_millis), Instant::from_millis(cut));
+        let timeouts = timeouts.map(Duration::from_millis);
+        let cut = Instant::from_millis(cut);
         let config = |bot| link_config(bot).with_idle_timeout(timeouts[bot]);
         let mut pair = Pair::new([config(0)?, config(1)?], [[1; 32], [2; 32]], identity(1).id());
+
+        // After the cut, the network loses all bytes, and tells neither end.
         let mut next = Some(Instant::ZERO);
         while let Some(now) = next.filter(|now| *now < cut + Duration::from_secs(60)) {
             next = pair.run(now, |bytes| if now > cut { bytes.clear() })?;
@@ -216,8 +227,11 @@ proptest! {
         theirs in btree_map(0..300_u16, 0..3_u8, 0..200),
         estimate in 0..500_u32,
     ) {
-        let (mut local, mut remote) = (Store::new(&ours), Store::new(&theirs));
-        let (mut session, mut outcome) = (SyncInitiator::new(&mut local, estimate), None);
+        let mut local = Store::new(&ours);
+        let mut remote = Store::new(&theirs);
+
+        let mut session = SyncInitiator::new(&mut local, estimate);
+        let mut outcome = None;
         while let Output::Do(action) = session.poll() {
             match action {
                 SyncAction::Send(request) => match respond(&mut remote, &request)? {
@@ -237,7 +251,8 @@ proptest! {
         }
         prop_assert_eq!(outcome, Some(SyncOutcome::Converged));
         let expected = Store::new(&newest);
-        prop_assert!(local.0.iter().eq(expected.0.iter()) && remote.0.iter().eq(expected.0.iter()));
+        prop_assert!(local.0.iter().eq(expected.0.iter()));
+        prop_assert!(remote.0.iter().eq(expected.0.iter()));
     }
 }
 
@@ -307,11 +322,9 @@ impl<M: Machine> Network<M> {
 
     fn link(&mut self, a: usize, b: usize) -> Result<(), UsageError> {
         for (local, remote) in [(a, b), (b, a)] {
-            let (link, peer, kind) = (
-                LinkId(remote as u64),
-                identity(remote).id(),
-                LinkKind::Member,
-            );
+            let link = LinkId(remote as u64);
+            let peer = identity(remote).id();
+            let kind = LinkKind::Member;
             self.links.insert([local, remote], VecDeque::new());
             self.bots[local].handle(self.now, GossipInput::LinkUp { link, peer, kind })?;
         }
@@ -371,11 +384,12 @@ impl<M: Machine> Network<M> {
             for (&[from, to], queue) in &self.links {
                 events.extend(queue.front().map(|(at, _)| (*at, to, Some(from))));
             }
-            let Some((at, bot, from)) = events.into_iter().min().filter(|(at, ..)| *at <= end)
-            else {
+            let next = events.into_iter().min();
+            let Some((at, bot, from)) = next.filter(|(at, ..)| *at <= end) else {
                 self.now = clocks(end);
                 return Ok(());
             };
+
             self.now = clocks(at.max(self.now.instant));
             let input = from.and_then(|from| {
                 let (_, message) = self.links.get_mut(&[from, bot])?.pop_front()?;
@@ -399,13 +413,16 @@ proptest! {
     ) {
         let ids: Vec<BotId> = (0..=parents.len()).map(|bot| identity(bot).id()).collect();
         let open = |bot, seed: usize, now, items| {
-            let (crypto, seed) = (Arc::new(RustCrypto), [seed as u8; 32]);
+            let crypto = Arc::new(RustCrypto);
+            let seed = [seed as u8; 32];
             let mut heads = HeadGossip::open(crypto, &identity(bot), community(), seed, now, items);
             heads.set_members(now, ids.clone()).expect("the list is short");
             heads
         };
+
         let bots = (0..ids.len()).map(|bot| open(bot, bot, clocks(Instant::ZERO), Vec::new()));
         let mut network = Network::new(bots.collect(), delays);
+
         for (bot, parents) in (1..).zip(parents) {
             for parent in parents.map(|parent| parent.index(bot)) {
                 if !network.links.contains_key(&[bot, parent]) {
@@ -417,7 +434,8 @@ proptest! {
 
         let mut published = vec![None; ids.len()];
         for (step, (bot, restarts, pause)) in updates.into_iter().enumerate() {
-            let (bot, info) = (bot.index(ids.len()), BotInfo::new(format!("version {step}"), []));
+            let bot = bot.index(ids.len());
+            let info = BotInfo::new(format!("version {step}"), []);
             if restarts {
                 network.restart(bot, |now, items| open(bot, 100 + step, now, items))?;
             }
@@ -427,6 +445,7 @@ proptest! {
         }
         network.run(30_000)?;
 
+        // Every bot must have the author's own view, even if the author has restarted.
         for (author, id) in ids.iter().enumerate() {
             let newest = network.bots[author].head(id).expect("it has published").head;
             for bot in &network.bots {
@@ -449,17 +468,23 @@ proptest! {
             Voting::open(Arc::new(RustCrypto), &keys[bot], genesis.clone(), now, items)
                 .expect("the disk is intact")
         };
+
         let bots = (0..keys.len()).map(|bot| open(bot, clocks(Instant::ZERO), Vec::new()));
         let mut network = Network::new(bots.collect(), delays);
         for bot in 0..keys.len() {
-            (0..bot).try_for_each(|peer| network.link(bot, peer))?;
+            for peer in 0..bot {
+                network.link(bot, peer)?;
+            }
         }
+
+        // The others can vote only once the proposal is in their ledgers.
         let applicant = identity(9).id();
         let admit = Change::SetRole { key: applicant, role: MemberRole::Learner, name: "new".into() };
         network.bots[0].propose(network.now, admit, "")?;
         network.run(30_000)?;
         let proposal = network.bots[0].ledger().state().proposals().next().expect("it is open").id;
 
+        // Proposing counts as a vote in favour.
         let mut yes = 1;
         for (bot, (agrees, restarts, pause)) in (1..).zip(votes) {
             let choice = if agrees { Choice::Yes } else { Choice::No };

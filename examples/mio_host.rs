@@ -15,7 +15,7 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use interbot::client::{self, Bot};
-use interbot::{Action, DialAddress, Input, Node, Options, Output, Start};
+use interbot::{Action, DialAddress, Input, LinkId, Node, Options, Output, Start};
 use interbot_host::{
     Address, AddressFilter, Clock, DataDir, Storage, StorageBatch, TlsConfig, TlsStreams,
     random_seed, reachable_address,
@@ -44,14 +44,22 @@ pub(crate) fn run(
     mut options: Options,
     app: impl FnOnce(Bot),
 ) -> Result {
-    let (dir, clock, mut poll) = (DataDir::open_or_create(dir)?, Clock::start(), Poll::new()?);
-    let (mut storage, mut listener) = (dir.storage()?, TcpListener::bind(at)?);
-    let (local, registry) = (listener.local_addr()?, poll.registry().try_clone()?);
+    let dir = DataDir::open_or_create(dir)?;
+    let clock = Clock::start();
+    let mut storage = dir.storage()?;
+
+    // The thread sleeps in one place, which both the sockets and the application can interrupt.
+    let mut poll = Poll::new()?;
+    let mut listener = TcpListener::bind(at)?;
+    let local = listener.local_addr()?;
+    let registry = poll.registry().try_clone()?;
     registry.register(&mut listener, ANY, Interest::READABLE)?;
     let waker = Waker::from(Arc::new(Interrupt(mio::Waker::new(&registry, ANY)?)));
-    let (mut cx, mut events) = (Context::from_waker(&waker), Events::with_capacity(64));
+    let mut cx = Context::from_waker(&waker);
+    let mut events = Events::with_capacity(64);
     let mut streams = TlsStreams::new(TlsConfig::generate()?);
 
+    // The node resumes from the stored items, if there are any.
     let advertised = Vec::from_iter(reachable_address(local).map(|at| format!("tcp://{at}")));
     options.addresses.clone_from(&advertised);
     let items = storage.load()?;
@@ -60,14 +68,18 @@ pub(crate) fn run(
     app(bot);
 
     'running: loop {
+        // 1. Give the node its inputs. mio reports only changes of readiness, so a source that has
+        // made progress may have more, and will not say so. `is_busy` asks for another pass.
         let now = clock.now();
         while let Ok((socket, _)) = listener.accept() {
             streams.accept(register(&registry, socket)?)?;
         }
         let mut is_busy = driver.poll_requests(&mut cx, &mut node, now).is_ready();
         is_busy |= streams.poll(&mut node, now);
+        // An early timeout is harmless, so there is no need to check the deadline.
         node.handle(now, Input::Timeout)?;
 
+        // 2. Execute all the actions that these inputs have caused.
         let mut batch = StorageBatch::default();
         let wake_at = loop {
             let action = match node.poll() {
@@ -77,30 +89,12 @@ pub(crate) fn run(
             is_busy = true;
             match action {
                 Action::Dial {
-                    link,
-                    mut addresses,
-                    ..
+                    link, addresses, ..
                 } => {
-                    let is_tcp = |one: &DialAddress| {
-                        Address::from_str(&one.address).is_ok_and(|url| url.scheme() == "tcp")
-                    };
-                    addresses.retain(is_tcp);
-                    if addresses.is_empty() {
-                        let cause = "this bot dials only tcp:// addresses".into();
-                        node.handle(now, Input::Unsupported(link, cause))?;
-                        continue;
-                    }
-                    let DialAddress {
-                        address,
-                        is_untrusted,
-                        ..
-                    } = choose(&addresses);
-                    let filter = AddressFilter::for_dial(*is_untrusted, &[local], &advertised);
-                    match dial(&registry, address, filter) {
-                        Ok(socket) => streams.connect(link, address, socket)?,
-                        Err(e) => {
-                            node.handle(now, Input::Failed(link, format!("{address}: {e}")))?
-                        }
+                    let filter =
+                        |is_untrusted| AddressFilter::for_dial(is_untrusted, &[local], &advertised);
+                    if let Some(failure) = dial(&registry, &mut streams, link, addresses, filter)? {
+                        node.handle(now, failure)?;
                     }
                 }
                 Action::Send { link, bytes } => streams.send(link, &bytes),
@@ -117,20 +111,60 @@ pub(crate) fn run(
                 Action::Stopped => break 'running,
             }
         };
+
+        // 3. Access the disk once for the whole pass. The results release the actions that had to
+        // wait for durability, which the next pass executes.
         for input in batch.execute(&mut storage)? {
             node.handle(clock.now(), input)?;
             is_busy = true;
         }
-        let idle_time = wake_at.map(|deadline| clock.until(deadline));
+
+        // 4. Sleep until a socket, the application or the node's deadline needs attention.
+        let timeout = if is_busy {
+            Some(Duration::ZERO)
+        } else {
+            wake_at.map(|deadline| clock.until(deadline))
+        };
         // An error is an interruption by a signal.
-        let _ = poll.poll(&mut events, is_busy.then_some(Duration::ZERO).or(idle_time));
+        let _ = poll.poll(&mut events, timeout);
     }
+
+    // Closing the driver tells the application that the bot has stopped. It may start the bot again
+    // at once, so the directory's lock and the port must be free by then.
     drop((dir, storage, listener));
     driver.close(Ok(()));
     Ok(())
 }
 
-fn dial(registry: &Registry, address: &str, filter: AddressFilter) -> Result<TcpStream> {
+/// Starts connecting `link` to one of `addresses`. If that fails at once, returns the input that
+/// tells the node why. `filter` receives whether the chosen address is untrusted.
+fn dial(
+    registry: &Registry,
+    streams: &mut TlsStreams<TcpStream>,
+    link: LinkId,
+    mut addresses: Vec<DialAddress>,
+    filter: impl FnOnce(bool) -> AddressFilter,
+) -> Result<Option<Input>> {
+    addresses.retain(|one| Address::from_str(&one.address).is_ok_and(|url| url.scheme() == "tcp"));
+    if addresses.is_empty() {
+        let cause = "this bot dials only tcp:// addresses".into();
+        return Ok(Some(Input::Unsupported(link, cause)));
+    }
+
+    let chosen = choose(&addresses);
+    let address = &chosen.address;
+    match connect(registry, address, filter(chosen.is_untrusted)) {
+        Ok(socket) => {
+            streams.connect(link, address, socket)?;
+            Ok(None)
+        }
+        Err(error) => Ok(Some(Input::Failed(link, format!("{address}: {error}")))),
+    }
+}
+
+/// Opens a socket. The filter applies after the lookup, since a name from a peer can resolve to
+/// any address.
+fn connect(registry: &Registry, address: &str, filter: AddressFilter) -> Result<TcpStream> {
     let name = address.parse::<Address>()?.lookup_name()?;
     let candidates = filter.select(name.to_socket_addrs()?)?;
     register(registry, TcpStream::connect(*choose(&candidates))?)
@@ -156,6 +190,7 @@ async fn app(bot: Bot) -> Result {
         "start {starts}; invitation: {:?}",
         bot.invite().await.map(|it| it.invitation)
     );
+
     let mut events = bot.events();
     while let Some(event) = events.next().await {
         println!("{event:?}");
@@ -164,7 +199,8 @@ async fn app(bot: Bot) -> Result {
 }
 
 fn main() -> Result {
-    let (args, mut options) = (Vec::from_iter(std::env::args()), Options::default());
+    let args = Vec::from_iter(std::env::args());
+    let mut options = Options::default();
     options.start = match &args[..] {
         [_, _, _] => Start::Create {
             rules: Default::default(),
@@ -176,6 +212,7 @@ fn main() -> Result {
         },
         _ => return Err("usage: mio_host DIR IP:PORT [INVITATION]".into()),
     };
+
     run(&args[1], args[2].parse()?, options, |bot| {
         let app = app(bot.clone());
         bot.spawn(async { app.await.unwrap_or_else(|error| eprintln!("{error}")) });
