@@ -162,11 +162,15 @@ impl AccessControl {
             node,
             is_dialled,
         } = candidate;
+
         // An outbound link conflicts with any link to the key, an inbound link only with another
         // inbound one.
         let mut same_key = active_links
             .clone()
             .filter(|peer| peer.key == key && (is_dialled || !peer.is_dialled));
+
+        // Several nodes may share this node's key. They differ by WS2PID, and no limit applies to
+        // them.
         if key == self.own_key {
             let is_free = node.is_none_or(|node| {
                 node != self.own_node && same_key.all(|peer| peer.node != Some(node))
@@ -177,6 +181,7 @@ impl AccessControl {
                 Err(RejectReason::OwnNode)
             };
         }
+
         if self.banned.inserted_at(now, &key).is_some() {
             return Err(RejectReason::Banned);
         }
@@ -186,6 +191,8 @@ impl AccessControl {
         if same_key.next().is_some() {
             return Err(RejectReason::AlreadyLinked);
         }
+
+        // At the limit, the candidate needs a higher priority than the peer that it will evict.
         let others =
             active_links.filter(|peer| peer.is_dialled == is_dialled && peer.key != self.own_key);
         let min_priority = others

@@ -66,14 +66,17 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
         "MembersCount: {}",
         scalar_text(block.get("membersCount")?)?
     );
+
     for (title, name) in LIST_FIELDS {
         let _ = writeln!(out, "{title}:");
         write_lines(block, name, &mut out)?;
     }
+
     out.push_str("Transactions:\n");
     for transaction in block.get("transactions")?.as_array()? {
         write_compact_transaction(transaction.as_object()?, &mut out)?;
     }
+
     Some(sha256(&[out.as_bytes()]))
 }
 
@@ -82,6 +85,7 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
 fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
     const SECTIONS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
     let value = |name: &str| scalar_text(transaction.get(name)?);
+
     let counts: Option<Vec<usize>> = SECTIONS
         .iter()
         .map(|name| Some(transaction.get(*name)?.as_array()?.len()))
@@ -98,6 +102,7 @@ fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String)
         value("locktime")?,
         value("blockstamp")?
     );
+
     for name in SECTIONS {
         write_lines(transaction, name, out)?;
     }

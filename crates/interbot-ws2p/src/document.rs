@@ -130,18 +130,15 @@ impl Document {
         currency: &str,
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
-        let fields = JsonFields(
-            value
-                .as_object()
-                .ok_or(DocumentError::InvalidField(kind.json_key()))?,
-        );
-        if fields
-            .0
-            .get("currency")
-            .is_some_and(|name| name.as_str() != Some(currency))
-        {
+        let object = value
+            .as_object()
+            .ok_or(DocumentError::InvalidField(kind.json_key()))?;
+        let stated_currency = object.get("currency");
+        if stated_currency.is_some_and(|name| name.as_str() != Some(currency)) {
             return Err(DocumentError::CurrencyMismatch);
         }
+
+        let fields = JsonFields(object);
         let DocumentParts {
             issuers,
             signatures,
@@ -158,40 +155,33 @@ impl Document {
         if !is_count_valid || !issuers.iter().zip(&signatures).all(is_signed) {
             return Err(DocumentError::BadSignature);
         }
+
         let signatures = signatures
             .iter()
             .fold(String::new(), |text, signature| text + signature + "\n");
         let hash = sha256(&[signed.as_bytes(), signatures.as_bytes()]);
-        if kind == DocumentKind::Block && hash != stamp.hash {
-            return Err(DocumentError::BadSignature);
+
+        // A block's signature covers only its inner hash and nonce. Its own hash and its content
+        // are checked separately.
+        let mut previous_hash = None;
+        let mut is_content_verified = true;
+        if kind == DocumentKind::Block {
+            if hash != stamp.hash {
+                return Err(DocumentError::BadSignature);
+            }
+            if stamp.number > 0 {
+                previous_hash = Some(fields.hash("previousHash")?);
+            }
+            is_content_verified = content_hash(object) == Some(fields.hash("inner_hash")?);
         }
-        let previous = if kind == DocumentKind::Block && stamp.number > 0 {
-            Some(
-                fields
-                    .text(&["previousHash"])
-                    .ok()
-                    .and_then(parse_hash)
-                    .ok_or(DocumentError::InvalidField("previousHash"))?,
-            )
-        } else {
-            None
-        };
-        let content = if kind == DocumentKind::Block {
-            content_hash(fields.0)
-        } else {
-            None
-        };
-        let is_content_verified = kind != DocumentKind::Block
-            || content.is_some_and(|hash| {
-                fields.text(&["inner_hash"]).ok().and_then(parse_hash) == Some(hash)
-            });
+
         Ok(Self {
             kind,
             issuer: issuers[0],
             stamp,
             signed_text: signed,
             hash,
-            previous_hash: previous,
+            previous_hash,
             is_content_verified,
             json: value.to_string(),
         })
@@ -214,6 +204,7 @@ impl Document {
         );
         let signature = encode_signature(&signer.sign(signed.as_bytes()));
         let hash = sha256(&[signed.as_bytes(), signature.as_bytes(), b"\n"]);
+
         let json = json!({
             "version": 10,
             "currency": currency,
@@ -224,6 +215,7 @@ impl Document {
             "status": "UP",
         });
         let json = json.to_string();
+
         Self {
             kind: DocumentKind::Peer,
             issuer: key,
@@ -325,6 +317,10 @@ impl<'a> JsonFields<'a> {
             .map_err(|_| DocumentError::InvalidField(names[0]))
     }
 
+    fn hash(&self, name: &'static str) -> Result<[u8; 32], DocumentError> {
+        parse_hash(self.text(&[name])?).ok_or(DocumentError::InvalidField(name))
+    }
+
     /// Reads an integer that is a JSON number or a numeric string.
     fn number(&self, name: &'static str) -> Result<u64, DocumentError> {
         let value = self
@@ -360,11 +356,7 @@ impl<'a> JsonFields<'a> {
     /// `block_number` and `block_hash`.
     fn stamp(&self, names: &[&'static str]) -> Result<Blockstamp, DocumentError> {
         self.parsed(names).or_else(|error| {
-            let hash = self
-                .text(&["block_hash"])
-                .ok()
-                .and_then(parse_hash)
-                .ok_or(error)?;
+            let hash = self.hash("block_hash").map_err(|_| error)?;
             Ok(Blockstamp {
                 number: self.number("block_number")?,
                 hash,
@@ -387,6 +379,7 @@ impl<'a> JsonFields<'a> {
             line("Type", &NAMES[kind as usize][2]);
             line("Currency", &currency);
         }
+
         let (issuer, signature, stamp) = match kind {
             DocumentKind::Identity => {
                 let issuer = self.parsed(&["pubkey", "issuer", "pub"])?;
@@ -439,16 +432,8 @@ impl<'a> JsonFields<'a> {
                 (issuer, self.text(&["signature", "sig"])?, stamp)
             }
             DocumentKind::Block => {
-                let hash = self
-                    .text(&["hash"])
-                    .ok()
-                    .and_then(parse_hash)
-                    .ok_or(DocumentError::InvalidField("hash"))?;
-                let inner = self.text(&["inner_hash"]).ok().and_then(parse_hash);
-                line(
-                    "InnerHash",
-                    &HashText(&inner.ok_or(DocumentError::InvalidField("inner_hash"))?),
-                );
+                let hash = self.hash("hash")?;
+                line("InnerHash", &HashText(&self.hash("inner_hash")?));
                 line("Nonce", &self.number("nonce")?);
                 let stamp = Blockstamp {
                     number: self.number("number")?,
@@ -458,6 +443,7 @@ impl<'a> JsonFields<'a> {
             }
             DocumentKind::Transaction => return self.transaction(signed),
         };
+
         Ok(DocumentParts {
             issuers: [issuer].into(),
             signatures: [signature].into(),
@@ -487,6 +473,7 @@ impl<'a> JsonFields<'a> {
             }
         }
         let _ = writeln!(signed, "Comment: {}", self.text(&["comment"])?);
+
         let issuers: Result<_, _> = self
             .list("issuers")?
             .iter()

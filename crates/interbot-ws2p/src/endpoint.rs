@@ -53,10 +53,13 @@ impl Endpoint {
     /// Parses the node id, host, port and path from the text form of an advertised WS2P endpoint.
     fn parse_address(is_tor: bool, version: Option<u32>, rest: &str) -> Option<Self> {
         let mut parts = rest.splitn(4, ' ');
-        let (node, host, port) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
+        let node = parts.next()?.parse().ok()?;
+        let host = parts.next()?;
+        let port = parts.next()?;
         let is_port = port.bytes().all(|digit| digit.is_ascii_digit());
         let port = port.parse().ok().filter(|_| is_port)?;
         let path = parts.next();
+
         let is_valid = is_host(host, is_tor) && path != Some("");
         is_valid.then(|| Self {
             is_tor,
@@ -104,6 +107,7 @@ impl FromStr for Endpoint {
             if !is_tor && api != "WS2P" {
                 return None;
             }
+
             // A WS2PID of decimal digits looks like a version, so try both readings.
             let versioned = rest.split_once(' ').and_then(|(version, rest)| {
                 let is_version = version.bytes().all(|digit| digit.is_ascii_digit())
@@ -113,6 +117,7 @@ impl FromStr for Endpoint {
             });
             versioned.or_else(|| Self::parse_address(is_tor, None, rest))
         };
+
         let is_short = line.len() <= MAX_ENDPOINT_LEN && super::text::is_single_line(line);
         read(line)
             .filter(|_| is_short)

@@ -92,6 +92,7 @@ pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     {
         return Ok(V1Message::Heads(heads));
     }
+
     let Ok(value) = serde_json::from_str::<Value>(text) else {
         return Ok(V1Message::Ignored);
     };
@@ -101,11 +102,13 @@ pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     if object.contains_key("auth") {
         return AuthMessage::decode(&object).map(V1Message::Auth);
     }
+
     let mut id = |name| match object.remove(name) {
         Some(Value::String(id)) if !id.is_empty() => Some(id),
         _ => None,
     };
-    let (request_id, response_id) = (id("reqId"), id("resId"));
+    let request_id = id("reqId");
+    let response_id = id("resId");
     Ok(match (request_id, response_id, object.remove("body")) {
         (Some(id), _, body) => V1Message::Request(id, body.filter(|body| !body.is_null())),
         (None, Some(id), body) => {

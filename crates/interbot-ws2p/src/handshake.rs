@@ -54,16 +54,22 @@ impl AuthMessage {
                 .filter(|text| !text.is_empty())
                 .map(String::from)
         };
+
         let keyword = text("auth");
         match keyword.as_deref() {
             Some("CONNECT" | "SYNC") => {
+                let required = |name| text(name).ok_or(ProtocolError::MalformedConnect);
+                let key = required("pub")?;
+                let signature = required("sig")?;
+                let challenge = required("challenge")?;
+
+                // The currency may be absent, but not malformed.
                 let currency = text("currency");
                 let is_currency_valid = currency.is_some() || !object.contains_key("currency");
-                let challenge = text("challenge")
-                    .filter(|challenge| challenge.len() <= MAX_CHALLENGE_LEN && is_currency_valid);
-                let fields = text("pub").zip(text("sig")).zip(challenge);
-                let ((key, signature), challenge) =
-                    fields.ok_or(ProtocolError::MalformedConnect)?;
+                if challenge.len() > MAX_CHALLENGE_LEN || !is_currency_valid {
+                    return Err(ProtocolError::MalformedConnect);
+                }
+
                 Ok(Self::Connect {
                     is_sync: keyword.as_deref() == Some("SYNC"),
                     key,
@@ -73,9 +79,8 @@ impl AuthMessage {
                 })
             }
             Some("ACK") => {
-                let (key, signature) = text("pub")
-                    .zip(text("sig"))
-                    .ok_or(ProtocolError::MalformedAck)?;
+                let key = text("pub").ok_or(ProtocolError::MalformedAck)?;
+                let signature = text("sig").ok_or(ProtocolError::MalformedAck)?;
                 Ok(Self::Ack { key, signature })
             }
             Some("OK") => Ok(Self::Ok {
@@ -187,7 +192,8 @@ impl Handshake {
             "CONNECT"
         };
         let challenge = &self.challenge;
-        let (signature, currency) = (local.sign(keyword, challenge), quoted(local.currency));
+        let signature = local.sign(keyword, challenge);
+        let currency = quoted(local.currency);
         let key = local.key;
         format!(
             r#"{{"auth":"{keyword}","pub":"{key}","challenge":"{challenge}","sig":"{signature}","currency":{currency}}}"#
@@ -213,6 +219,7 @@ impl Handshake {
             AuthMessage::Connect { .. } | AuthMessage::Ok { .. } if self.status.is_confirmed => {
                 HandshakeStep::Error(ProtocolError::AlreadyAuthenticated)
             }
+
             AuthMessage::Connect {
                 is_sync,
                 key,
@@ -232,18 +239,25 @@ impl Handshake {
                 if let Err(reason) = check_access(&key, *is_sync || self.status.is_local_sync) {
                     return HandshakeStep::Rejected(reason);
                 }
+
                 let keyword = if *is_sync { "SYNC" } else { "CONNECT" };
                 if !local.verify(keyword, &key, challenge, signature) {
                     return HandshakeStep::Rejected(RejectReason::BadSignature);
                 }
+
+                // The peer chose this challenge, so its CONNECT could be a replay. Only its ACK
+                // authenticates it.
                 self.status.key = Some(key);
                 self.status.is_peer_sync = *is_sync;
                 self.peer_challenge = Some(challenge.clone());
-                let (own, signature) = (local.key, local.sign("ACK", challenge));
+
+                let own = local.key;
+                let signature = local.sign("ACK", challenge);
                 HandshakeStep::Reply(format!(
                     r#"{{"auth":"ACK","pub":"{own}","sig":"{signature}"}}"#
                 ))
             }
+
             AuthMessage::Ack { .. } if self.status.is_authenticated => {
                 HandshakeStep::Error(ProtocolError::AlreadyAcknowledged)
             }
@@ -257,6 +271,7 @@ impl Handshake {
                 if !local.verify("ACK", &key, &self.challenge, signature) {
                     return HandshakeStep::AuthenticationFailed;
                 }
+
                 self.status.key = Some(key);
                 self.status.is_authenticated = true;
                 HandshakeStep::Reply(format!(
@@ -264,6 +279,7 @@ impl Handshake {
                     local.sign("OK", &self.challenge)
                 ))
             }
+
             AuthMessage::Ok { signature } => {
                 // WS-5: before CONNECT there is no challenge to verify an OK against.
                 if let Some((challenge, key)) =

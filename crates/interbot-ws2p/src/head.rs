@@ -54,8 +54,12 @@ impl<'a> HeadLine<'a> {
         if line.starts_with("3:") {
             return Self::parse_v3(line);
         }
+
+        // Version 0 has no version field, so its third field is already the key.
         let mut parts = line.split(':');
-        let (api, kind, third) = (parts.next()?, parts.next()?, parts.next()?);
+        let api = parts.next()?;
+        let kind = parts.next()?;
+        let third = parts.next()?;
         let version = match third {
             "1" => 1,
             "2" => 2,
@@ -63,25 +67,27 @@ impl<'a> HeadLine<'a> {
         };
         let pubkey = if version == 0 { third } else { parts.next()? };
         let stamp = parts.next()?.parse().ok()?;
-        let is_head = kind == "HEAD"
-            && looks_like_key(pubkey)
-            && if version == 0 {
-                api == "WS2P"
-            } else {
-                is_api(api)
-            };
-        let (node, software) = (Ws2pId(0), [""; 2]);
+        let is_api_valid = if version == 0 {
+            api == "WS2P"
+        } else {
+            is_api(api)
+        };
+        if kind != "HEAD" || !looks_like_key(pubkey) || !is_api_valid {
+            return None;
+        }
+
         let mut head = Self {
             api,
             version,
             pubkey,
             stamp,
-            node,
-            software,
+            node: Ws2pId(0),
+            software: [""; 2],
             pow_prefix: 0,
             free_slots: None,
             api_conf: None,
         };
+
         if version > 0 {
             head.node = parts.next()?.parse().ok()?;
             head.software = [parts.next()?, parts.next()?];
@@ -98,13 +104,13 @@ impl<'a> HeadLine<'a> {
                 return None;
             }
         }
+
         let is_token = |token: &str| {
             let is_allowed = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'.' | b'_' | b'-');
             (2..=15).contains(&token.len()) && token.bytes().all(is_allowed)
         };
-        let is_valid = is_head
-            && parts.next().is_none()
-            && (version == 0 || head.software.into_iter().all(is_token));
+        let is_valid =
+            parts.next().is_none() && (version == 0 || head.software.into_iter().all(is_token));
         is_valid.then_some(head)
     }
 
@@ -123,17 +129,20 @@ impl<'a> HeadLine<'a> {
             software,
             release,
         ] = parts;
+
         let byte = |text| u8::try_from(parse_number(text)?).ok();
         let is_allowed =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         let is_token =
             |token: &str, max| (1..=max).contains(&token.len()) && token.bytes().all(is_allowed);
+
         // In version 3 the WS2PID has no leading zeros.
         let id = Ws2pId(
             u32::from_str_radix(node, 16)
                 .ok()
                 .filter(|id| format!("{id:x}") == node)?,
         );
+
         let is_valid = is_token(currency, 256)
             && looks_like_key(pubkey)
             && is_token(software, 32)
@@ -238,6 +247,7 @@ impl<'a> RawHead<'a> {
         let Some(line) = HeadLine::parse(self.message).filter(|line| line.version != 2) else {
             return false;
         };
+
         if line.version == 3 {
             // WS-34: the signature includes the trailing LF.
             let text = format!("{}\n", self.message);
@@ -246,6 +256,7 @@ impl<'a> RawHead<'a> {
                 crypto.verify(key.as_bytes(), text.as_bytes(), &signature)
             });
         }
+
         let is_signed = |line: &str, signature: &str| {
             parse_signature(signature)
                 .is_some_and(|signature| crypto.verify(key.as_bytes(), line.as_bytes(), &signature))
@@ -255,16 +266,15 @@ impl<'a> RawHead<'a> {
         let is_well_formed = |signature: &str| {
             matches!(signature.len(), 87 | 88) && signature.bytes().all(is_allowed)
         };
-        let is_strict = validation == HeadValidation::Strict;
-        let is_valid = |sig| {
-            if is_strict {
-                newest.is_consistent_with(&line) && is_signed(self.message_v2, sig)
-            } else {
-                is_well_formed(sig)
+
+        let is_v2_valid = match validation {
+            _ if self.message_v2.is_empty() => true,
+            _ if newest.version != 2 => false,
+            HeadValidation::Strict => {
+                newest.is_consistent_with(&line) && is_signed(self.message_v2, self.sig_v2)
             }
+            HeadValidation::Lax => is_well_formed(self.sig_v2),
         };
-        let is_v2_valid =
-            self.message_v2.is_empty() || newest.version == 2 && is_valid(self.sig_v2);
         is_v2_valid && is_signed(self.message, self.sig)
     }
 
@@ -294,6 +304,7 @@ impl SignedHead {
         let line = format_line(1);
         let line_v2 = format!("{}:{members}:{others}", format_line(2));
         let sign = |line: &str| encode_signature(&signer.sign(line.as_bytes())).into();
+
         Self {
             line: line.as_str().into(),
             signature: sign(&line),
@@ -366,6 +377,7 @@ impl SignedHead {
             v2: line_v2,
             step,
         } = self;
+
         let _ = write!(out, r#"{{"message":"{line}","sig":"{signature}""#);
         if let Some([line, signature]) = line_v2 {
             let _ = write!(out, r#","messageV2":"{line}","sigV2":"{signature}""#);

@@ -142,6 +142,13 @@ impl HeadTable {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }
 
+    /// Returns whether a HEAD of `author` is waiting for the block `stamp`.
+    fn is_pending(&self, author: &HeadKey, stamp: Blockstamp) -> bool {
+        self.pending
+            .get(author)
+            .is_some_and(|(_, entry)| entry.stamp == stamp)
+    }
+
     /// Stores a node's chain tip announcement (HEAD). If the table is full, evicts the announcement
     /// with the lowest block height. Returns `false` without storing if the new one is itself the
     /// lowest.
@@ -192,92 +199,102 @@ impl Ws2p {
                 debug!(?link, "dropping version 3 HEAD on version 1 link");
                 continue;
             }
-            let author = HeadKey::from_line(&line);
-            let stored = self.heads.entries.get(&author);
-            let freshness = compare_heads(
-                stored.map(|stored| (stored.stamp.number, stored.head.step())),
-                (line.stamp.number, raw.step),
-            );
-            // WS-19: a HEAD on another branch needs a higher block number.
-            let is_same = stored.is_none_or(|stored| stored.stamp == line.stamp);
-            let is_fresh =
-                freshness == HeadOrder::Newer || (freshness == HeadOrder::FewerHops && is_same);
-            if !is_fresh {
-                trace!(
-                    ?link,
-                    key = line.pubkey,
-                    "dropping duplicate or outdated HEAD"
-                );
-                continue;
-            }
-            let Ok(key) = line.pubkey.parse() else {
-                debug!(?link, "dropping HEAD with malformed key");
-                continue;
-            };
-            let is_own = key == self.key && line.node == self.config.node;
-            let knows_author = key == self.key
-                || self.access.members.is_none()
-                || self.access.is_member(&key)
-                || self.links.values().any(|state| state.key() == Some(key));
-            let is_pending = self
-                .heads
-                .pending
-                .get(&author)
-                .is_some_and(|(_, entry)| entry.stamp == line.stamp);
-            let validation = self.config.head_validation;
-            if is_own || (is_pending && validation == HeadValidation::Strict) {
-                trace!(?link, ?key, "dropping own or already pending HEAD");
-                continue;
-            }
-            // WS-19: the key must be this node's, a member's or a linked peer's.
-            if !knows_author {
-                debug!(?link, ?key, "dropping HEAD of unlinked non-member");
-                continue;
-            }
-            // WS-14: a HEAD has two signatures.
-            let now = self.now;
-            let is_within_limit = self.links.get_mut(&link).is_some_and(|state| {
-                state.verification_limiter.try_consume(now)
-                    && state.verification_limiter.try_consume(now)
-            });
-            if !is_within_limit {
-                debug!(?link, "dropping HEAD over the verification rate limit");
-                continue;
-            }
-            if !raw.verify(&key, &line, validation, &*self.crypto) {
-                debug!(?link, ?key, "dropping HEAD that failed verification");
-                continue;
-            }
-            let entry = HeadEntry {
-                stamp: line.stamp,
-                head: Arc::new(raw.to_head()),
-            };
-            if is_pending || self.heads.knows_block(&entry.stamp) {
-                self.accept_head(link, author, entry);
-            } else if self.heads.pending.len() < MAX_PENDING_HEADS
-                || self.heads.pending.contains_key(&author)
-            {
-                // WS-20: hold the HEAD, and report each unknown block once.
-                if self
-                    .heads
-                    .pending
-                    .values()
-                    .all(|(_, other)| other.stamp != entry.stamp)
-                {
-                    self.notify(Ws2pEvent::UnknownBlock {
-                        link,
-                        stamp: entry.stamp,
-                    });
-                }
-                self.heads.pending.insert(author, (link, entry));
-            } else {
-                debug!(
-                    ?link,
-                    ?key,
-                    "dropping HEAD because too many wait for their block"
-                );
+
+            if self.check_head(link, &raw, &line) {
+                let entry = HeadEntry {
+                    stamp: line.stamp,
+                    head: Arc::new(raw.to_head()),
+                };
+                self.accept_or_hold_head(link, HeadKey::from_line(&line), entry);
             }
         }
+    }
+
+    /// Returns whether a HEAD is new, comes from an acceptable author and is validly signed.
+    ///
+    /// Most HEADs are duplicates, so the signatures are verified last.
+    fn check_head(&mut self, link: LinkId, raw: &RawHead<'_>, line: &HeadLine<'_>) -> bool {
+        let author = HeadKey::from_line(line);
+        let stored = self.heads.entries.get(&author);
+        let freshness = compare_heads(
+            stored.map(|stored| (stored.stamp.number, stored.head.step())),
+            (line.stamp.number, raw.step),
+        );
+        // WS-19: a HEAD on another branch needs a higher block number.
+        let is_same = stored.is_none_or(|stored| stored.stamp == line.stamp);
+        let is_fresh =
+            freshness == HeadOrder::Newer || (freshness == HeadOrder::FewerHops && is_same);
+        if !is_fresh {
+            trace!(
+                ?link,
+                key = line.pubkey,
+                "dropping duplicate or outdated HEAD"
+            );
+            return false;
+        }
+
+        let Ok(key) = line.pubkey.parse() else {
+            debug!(?link, "dropping HEAD with malformed key");
+            return false;
+        };
+        let is_own = key == self.key && line.node == self.config.node;
+        let is_pending = self.heads.is_pending(&author, line.stamp);
+        let validation = self.config.head_validation;
+        if is_own || (is_pending && validation == HeadValidation::Strict) {
+            trace!(?link, ?key, "dropping own or already pending HEAD");
+            return false;
+        }
+
+        // WS-19: the key must be this node's, a member's or a linked peer's.
+        let knows_author = key == self.key
+            || self.access.members.is_none()
+            || self.access.is_member(&key)
+            || self.links.values().any(|state| state.key() == Some(key));
+        if !knows_author {
+            debug!(?link, ?key, "dropping HEAD of unlinked non-member");
+            return false;
+        }
+
+        // WS-14: a HEAD has two signatures.
+        let now = self.now;
+        let is_within_limit = self.links.get_mut(&link).is_some_and(|state| {
+            state.verification_limiter.try_consume(now)
+                && state.verification_limiter.try_consume(now)
+        });
+        if !is_within_limit {
+            debug!(?link, "dropping HEAD over the verification rate limit");
+            return false;
+        }
+        if !raw.verify(&key, line, validation, &*self.crypto) {
+            debug!(?link, ?key, "dropping HEAD that failed verification");
+            return false;
+        }
+        true
+    }
+
+    /// Accepts a verified HEAD, or holds it back until its block is known.
+    fn accept_or_hold_head(&mut self, link: LinkId, author: HeadKey, entry: HeadEntry) {
+        // Only lax validation lets a HEAD that is already pending get this far.
+        let stamp = entry.stamp;
+        if self.heads.is_pending(&author, stamp) || self.heads.knows_block(&stamp) {
+            return self.accept_head(link, author, entry);
+        }
+
+        let pending = &self.heads.pending;
+        if pending.len() >= MAX_PENDING_HEADS && !pending.contains_key(&author) {
+            debug!(
+                ?link,
+                key = entry.head.line().pubkey,
+                "dropping HEAD because too many wait for their block"
+            );
+            return;
+        }
+
+        // WS-20: report each unknown block once.
+        if pending.values().all(|(_, other)| other.stamp != stamp) {
+            self.notify(Ws2pEvent::UnknownBlock { link, stamp });
+        }
+        self.heads.pending.insert(author, (link, entry));
     }
 
     /// Stores a verified chain tip announcement (HEAD), queues it for relaying, and reports it to
@@ -307,13 +324,14 @@ impl Ws2p {
     /// encoded frame serves all WS2P version 1 links.
     pub(super) fn relay_heads(&mut self) {
         let queued = core::mem::take(&mut self.heads.relay_queue);
-        let json = self.heads.to_json(&queued, 1);
         let (v2_links, v1_links): (Vec<_>, Vec<_>) = self
             .links
             .iter()
             .filter(|(_, state)| state.wants_heads())
             .partition(|(_, state)| state.is_v2());
-        if json.len() > 2 {
+
+        let json = self.heads.to_json(&queued, 1);
+        if json != "[]" {
             let text: Arc<str> = frame::push("HEAD", "heads", &json).into();
             for (link, _) in v1_links {
                 self.outbox.push_back(Ws2pAction::Send {
@@ -322,6 +340,7 @@ impl Ws2p {
                 });
             }
         }
+
         if !v2_links.is_empty() {
             let links = v2_links.into_iter().map(|(link, _)| *link).collect();
             let heads = queued
@@ -341,6 +360,7 @@ impl Ws2p {
         while blocks.len() > MAX_KNOWN_BLOCKS || blocks.first().is_some_and(is_old) {
             blocks.pop_first();
         }
+
         let pending = core::mem::take(&mut self.heads.pending);
         for (author, (link, entry)) in pending {
             if entry.stamp == stamp {
@@ -367,8 +387,11 @@ impl Ws2p {
         } else {
             ""
         };
-        let (api, free) = (alloc::format!("WS2P{dials}{listens}"), self.free_slots());
-        let (signer, local) = (&*self.signer, (self.key, self.config.node));
+        let api = alloc::format!("WS2P{dials}{listens}");
+
+        let free = self.free_slots();
+        let signer = &*self.signer;
+        let local = (self.key, self.config.node);
         let mut own = Vec::from([SignedHead::sign(signer, &api, local, stamp, free)]);
         if let Some(v2) = &self.config.v2 {
             let conf = v2.api_conf(self.config.outbound.max_links > 0);
@@ -379,6 +402,7 @@ impl Ws2p {
                 own.push(head_v3);
             }
         }
+
         let mut published = Vec::new();
         for head in own {
             let author = HeadKey::from_line(&head.line());
@@ -387,6 +411,7 @@ impl Ws2p {
                 published.push(author);
             }
         }
+
         for author in &published {
             self.queue_relay(*author);
         }
@@ -408,6 +433,7 @@ impl Ws2p {
         {
             return [0; 2];
         }
+
         let policy = &self.config.inbound;
         let inbound = self
             .links
@@ -418,10 +444,10 @@ impl Ws2p {
             .filter(|peer| peer.key != self.key)
             .map(|peer| self.access.priority(policy, &peer.key))
             .collect();
+
+        // A member can also take the place of a peer without any priority.
         let others = policy.max_links.saturating_sub(priorities.len());
-        [
-            others + priorities.iter().filter(|priority| **priority == 0).count(),
-            others,
-        ]
+        let evictable = priorities.iter().filter(|priority| **priority == 0).count();
+        [others + evictable, others]
     }
 }

@@ -202,6 +202,7 @@ impl Query {
                 .and_then(|param| param.as_u64().or_else(|| param.as_str()?.parse().ok()));
             value.ok_or_else(|| Reply::Error(quoted(&format!("Wrong param `{name}`"))))
         };
+
         let Some(name) = body.get("name") else {
             return Err(Reply::Body("{}".into()));
         };
@@ -243,6 +244,7 @@ impl Query {
         let sizes = format!(
             r#""totalPages":{pages},"chunkSize":{CHUNK_SIZE},"milestonesPerPage":{MILESTONES_PER_PAGE}"#
         );
+
         match *self {
             Self::KnownPeers | Self::PeerDocument => Reply::unknown(),
             Self::Hashes { .. }
@@ -323,6 +325,7 @@ impl Response {
             ),
             _ => Self::Invalid,
         };
+
         match query {
             Query::Block { .. } | Query::Current if body.is_null() => Self::Block(None),
             Query::Block { .. } | Query::Current => document(DocumentKind::Block, body)

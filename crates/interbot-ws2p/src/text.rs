@@ -215,6 +215,7 @@ pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
             .find_map(|line| line.trim().strip_prefix(name))
             .map(str::trim)
     };
+
     let secret = line("sec:").and_then(|text| {
         let mut secret = Zeroizing::new([0; 64]);
         (bs58::decode(text).onto(&mut secret[..]) == Ok(64)).then_some(secret)
@@ -225,6 +226,7 @@ pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
     let identity = seed
         .map(Identity::from_seed)
         .ok_or(ParseError("PubSec secret key"))?;
+
     let is_consistent = secret.is_some_and(|secret| secret.ends_with(identity.id().as_bytes()));
     let matches_public_key =
         line("pub:").is_some_and(|key| key.parse() == Ok(PubKey::from_identity(&identity)));

@@ -133,6 +133,7 @@ impl PeerCard {
             endpoints_str: certifiers.iter().map(ToString::to_string).collect(),
             signature: None,
         };
+
         // Drop certifiers until the card fits, or peers would reject all of it.
         while card.signed_text().len() > MAX_CARD_LEN && card.endpoints_str.pop().is_some() {}
         card.signature = Some(signer.sign(card.signed_text().as_bytes()).into());
@@ -174,6 +175,7 @@ impl PeerCard {
             ..
         } = self;
         let (key, node) = self.node();
+
         let endpoints = self.endpoints.iter().map(ToString::to_string);
         let lines = endpoints
             .chain(self.endpoints_str.iter().cloned())
@@ -219,6 +221,7 @@ impl PeerCard {
             };
             !line.starts_with("CERTIFIER") || line.parse().is_ok_and(verifies)
         };
+
         self.currency_name == currency
             && text.len() <= MAX_CARD_LEN
             && self.endpoints.len() <= MAX_ENDPOINTS

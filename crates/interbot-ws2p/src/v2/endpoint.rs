@@ -112,6 +112,7 @@ impl EndpointV2 {
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
         };
+
         let mut tokens = line.split(' ').peekable();
         let api = tokens
             .next()
@@ -127,6 +128,7 @@ impl EndpointV2 {
             endpoint.version = version;
             tokens.next();
         }
+
         let mut network = 0;
         for (bit, keyword) in Self::NETWORK_KEYWORDS {
             if tokens.next_if_eq(&keyword).is_some() {
@@ -136,6 +138,7 @@ impl EndpointV2 {
         if network != 0 {
             endpoint.network_features.push(network);
         }
+
         if let Some(digits) = tokens.next_if(|token| token.starts_with("0x")) {
             // The first byte may be written with a single digit.
             let digits: Vec<u8> = digits[2..]
@@ -148,6 +151,7 @@ impl EndpointV2 {
                 .map(|pair| pair.iter().fold(0, |byte, nibble| byte << 4 | nibble))
                 .collect();
         }
+
         if let Some(ip) = tokens.peek().and_then(|token| token.parse().ok()) {
             endpoint.ip_v4 = Some(ip);
             tokens.next();
@@ -165,6 +169,7 @@ impl EndpointV2 {
             .map(Into::into);
         endpoint.port = tokens.next()?.parse().ok()?;
         endpoint.path = tokens.next().map(Into::into);
+
         let is_valid = endpoint
             .path
             .as_ref()
@@ -190,6 +195,7 @@ impl fmt::Display for EndpointV2 {
         if self.version > 0 {
             write!(f, " V{}", self.version)?;
         }
+
         for (_, token) in Self::NETWORK_KEYWORDS
             .iter()
             .filter(|(bit, _)| self.network() & bit != 0)
@@ -206,6 +212,7 @@ impl fmt::Display for EndpointV2 {
                 }
             }
         }
+
         if let Some(ip) = self.ip_v4 {
             write!(f, " {ip}")?;
         }

@@ -125,6 +125,7 @@ impl HeadFields {
             free_slots: free,
             ..
         } = HeadLine::parse(text)?;
+
         let line = Self {
             kind: 0,
             api: api.into(),
@@ -157,6 +158,7 @@ impl core::fmt::Display for HeadFields {
         if *version == 0 {
             return write!(f, "{api}:HEAD:{key}:{stamp}");
         }
+
         let node = Ws2pId(self.ws2p_id);
         write!(
             f,

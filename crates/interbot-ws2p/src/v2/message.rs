@@ -275,6 +275,7 @@ impl Envelope {
                 Err(EnvelopeError::Malformed)
             };
         }
+
         let mut rest = bytes;
         let envelope = ciborium::from_reader(&mut rest).map_err(|_| EnvelopeError::Malformed)?;
         if rest.is_empty() {
@@ -296,6 +297,7 @@ impl Envelope {
         bytes: &[u8],
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, EnvelopeError> {
+        // The hash and the signature each cover all the bytes before them.
         let mut reader = BincodeReader(bytes);
         let envelope: Self = reader.next()?;
         let hashed = &bytes[..bytes.len() - reader.0.len()];
@@ -305,6 +307,7 @@ impl Envelope {
         if !reader.0.is_empty() {
             return Err(EnvelopeError::Malformed);
         }
+
         let is_signed =
             |sig: Sig| crypto.verify(&envelope.issuer_pubkey.content, signed, &sig.content);
         let is_valid =

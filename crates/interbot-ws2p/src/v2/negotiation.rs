@@ -225,24 +225,28 @@ impl Negotiation {
                 if kind.is_sync() && self.kind != ConnectKind::Incoming {
                     return Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage));
                 }
+
                 let features = negotiate_features(own_features, connect.api_features[0]);
                 self.features = features.ok_or(DisconnectReason::Rejected(
                     RejectReason::LowBandwidthUnsupported,
                 ))?;
                 check_access(kind.is_sync() || self.kind.is_sync())
                     .map_err(DisconnectReason::Rejected)?;
+
                 self.status.key = Some(key);
                 self.status.is_peer_sync = kind.is_sync();
                 self.peer_kind = Some(kind);
                 self.card = connect.peer_card;
                 Ok(NegotiationStep::SendAck(connect.challenge))
             }
+
             Payload::Ack(challenge)
                 if self.peer_kind.is_some() && !self.status.is_authenticated =>
             {
                 if challenge != self.challenge {
                     return Err(DisconnectReason::AuthenticationFailed);
                 }
+
                 self.status.is_authenticated = true;
                 Ok(match self.peer_kind {
                     Some(kind) if kind.is_sync() => {
@@ -251,6 +255,7 @@ impl Negotiation {
                     _ => NegotiationStep::SendOk,
                 })
             }
+
             Payload::Ok(ok) if self.peer_kind.is_some() && !self.ok_received => {
                 self.ok_received = true;
                 self.status.is_confirmed = true;
@@ -260,6 +265,7 @@ impl Negotiation {
                     NegotiationStep::Confirmed
                 })
             }
+
             Payload::SecretFlags(secret)
                 if self.peer_kind.is_some() && !self.status.is_confirmed =>
             {
@@ -270,6 +276,7 @@ impl Negotiation {
                 self.status.is_confirmed = true;
                 Ok(NegotiationStep::Confirmed)
             }
+
             _ => Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage)),
         }
     }

@@ -84,6 +84,7 @@ impl SessionV2 {
         if self.is_plaintext == Some(true) {
             return Some(message.encode_signed(local.signer));
         }
+
         let has_bincode = self.negotiation.features & super::EndpointV2::BINCODE != 0;
         let encoding = if has_bincode {
             Encoding::Bincode
@@ -111,20 +112,21 @@ impl SessionV2 {
             match self.pkstl.handle(local, frame) {
                 Ok(PkstlOutput::Handshake(replies)) => return Ok(DecodedFrame::Handshake(replies)),
                 Ok(PkstlOutput::Message(message)) => {
-                    let is_from_peer = |message: &Envelope| {
-                        self.pkstl.peer() == Some(message.issuer_pubkey.into())
-                    };
-                    Envelope::decode(&message).and_then(|envelope| {
-                        if is_from_peer(&envelope) {
-                            Ok(envelope)
-                        } else {
+                    // The envelope has no signature, so its issuer must be the peer that PKSTL has
+                    // authenticated.
+                    match Envelope::decode(&message) {
+                        Ok(envelope)
+                            if self.pkstl.peer() != Some(envelope.issuer_pubkey.into()) =>
+                        {
                             Err(EnvelopeError::BadSignature)
                         }
-                    })
+                        result => result,
+                    }
                 }
                 Err(_) => return Err(DisconnectReason::AuthenticationFailed),
             }
         };
+
         match message {
             Ok(message) => Ok(DecodedFrame::Message(Box::new(message))),
             Err(EnvelopeError::Malformed) => Ok(DecodedFrame::Malformed),
