@@ -620,6 +620,7 @@ impl Ws2p {
             return;
         };
         let is_v2 = state.is_v2();
+
         // WS-14: earlier responses may have exhausted the limit since this request arrived.
         if state.request_limiter.consume(self.now, 0).is_some() {
             return self.reply(
@@ -629,10 +630,12 @@ impl Ws2p {
                 &Reply::Error(frame::quoted("Too many requests")),
             );
         }
+
         if is_v2 {
             self.reply_from_store_v2(link, request, query, store);
             return self.run_timers();
         }
+
         let reply = match query {
             Query::KnownPeers => Reply::Body(self.peers.to_json()),
             Query::PeerDocument => Reply::Body(self.own_document().json().into()),
@@ -758,6 +761,7 @@ impl Ws2p {
             debug!(pending, "refusing connection: too many pending handshakes");
             None
         };
+
         self.run_timers();
         link
     }

@@ -185,6 +185,7 @@ pub(super) fn check_link_access(
                 .count(),
         );
     }
+
     let policy = if candidate.is_dialled {
         &config.outbound
     } else {
@@ -209,6 +210,7 @@ impl Ws2p {
     ) -> LinkId {
         let link = LinkId(self.next_link);
         self.next_link += 1;
+
         let protocol = match mode {
             // The challenge is two UUIDs, as in Duniter.
             LinkMode::V1 { is_sync } => LinkProtocol::V1(Handshake::new(
@@ -218,9 +220,11 @@ impl Ws2p {
             )),
             LinkMode::V2(kind) => LinkProtocol::V2(Box::new(self.new_session(key, kind))),
         };
+
         if let Some(url) = url.clone() {
             self.outbox.push_back(Ws2pAction::Dial { link, url });
         }
+
         let state = LinkState {
             url,
             node,
@@ -251,6 +255,7 @@ impl Ws2p {
             Ws2pTimer::Link(link),
             Some(self.now + state.timeout(HANDSHAKE_TIMEOUT)),
         );
+
         match &state.protocol {
             LinkProtocol::V1(handshake) => {
                 let connect = handshake.connect_message(&self.signing_context());
@@ -279,6 +284,7 @@ impl Ws2p {
             is_peer_sync: is_sync,
             ..
         } = *state.status();
+
         // WS-25: a text frame on a version 2 link is a downgrade.
         if state.is_v2() {
             return self.close_link(link, DisconnectReason::Downgrade, false);
@@ -286,6 +292,7 @@ impl Ws2p {
         if text.len() > state.max_frame_len() {
             return self.close_link(link, DisconnectReason::FrameTooLarge, true);
         }
+
         match frame::decode(text) {
             Err(error) => self.record_error(link, error),
             Ok(V1Message::Auth(message)) => self.handle_auth(link, &message),
@@ -306,11 +313,17 @@ impl Ws2p {
 
     /// Advances the version 1 handshake of `link` by one message.
     fn handle_auth(&mut self, link: LinkId, message: &AuthMessage) {
+        // The access check borrows the other links, so this one is taken out of the table
+        // meanwhile.
         let Some(mut state) = self.links.remove(&link) else {
             return;
         };
-        let (node, is_dialled) = (state.node, state.is_dialled());
-        let (access, links, now) = ((&mut self.access, &self.config), &self.links, self.now);
+        let node = state.node;
+        let is_dialled = state.is_dialled();
+
+        let access = (&mut self.access, &self.config);
+        let links = &self.links;
+        let now = self.now;
         let check_access = |key: &PubKey, is_sync| {
             check_link_access(
                 access,
@@ -324,6 +337,7 @@ impl Ws2p {
                 is_sync,
             )
         };
+
         let local = super::SigningContext {
             currency: &self.config.currency,
             key: self.key,
@@ -335,6 +349,7 @@ impl Ws2p {
             LinkProtocol::V2(_) => HandshakeStep::Continue,
         };
         self.links.insert(link, state);
+
         match step {
             HandshakeStep::Reply(text) => self.send(link, text.into()),
             HandshakeStep::Continue => {}
@@ -357,14 +372,13 @@ impl Ws2p {
         else {
             return;
         };
-        let is_v2 = state.is_v2();
-        let (Some(key), is_dialled, is_sync) = (
-            state.claimed_key(),
-            state.is_dialled(),
-            state.status().is_peer_sync,
-        ) else {
+        let Some(key) = state.claimed_key() else {
             return;
         };
+        let is_v2 = state.is_v2();
+        let is_dialled = state.is_dialled();
+        let is_sync = state.status().is_peer_sync;
+
         // Concurrent handshakes with one key may all have passed the access check.
         let mut active_links = self.links.values().filter_map(LinkState::peer);
         let sync_links = self
@@ -381,10 +395,14 @@ impl Ws2p {
         if is_duplicate {
             return self.close_link(link, DisconnectReason::Duplicate, false);
         }
+
         if let Some(state) = self.links.get_mut(&link) {
             state.is_connected = true;
             state.rejection = None;
         }
+
+        // The handshake's timer becomes the time limit of a sync link, or the keepalive of version
+        // 2.
         let lifetime = if is_sync {
             Some(SYNC_LINK_LIFETIME)
         } else {
@@ -397,12 +415,14 @@ impl Ws2p {
         if is_sync {
             self.access.sync_clients.insert(self.now, key);
         }
+
         self.peers.record_connected(link, key);
         self.notify(Ws2pEvent::Connected {
             link,
             key,
             is_dialled,
         });
+
         self.evict_excess_links(is_dialled, 0);
         if is_v2 {
             self.send_initial_state(link);
@@ -427,6 +447,7 @@ impl Ws2p {
         if self.config.close_rejected {
             return self.close_link(link, DisconnectReason::Rejected(rejection), false);
         }
+
         // WS-7: like Duniter, send nothing and let the handshake time out.
         if let Some(state) = self.links.get_mut(&link) {
             state.rejection = Some(rejection);
@@ -440,6 +461,7 @@ impl Ws2p {
         let Some(state) = self.links.get(&link) else {
             return;
         };
+
         let is_connected = state.is_connected;
         if is_connected && !state.status().is_peer_sync {
             return self.keep_alive(link);
@@ -471,6 +493,7 @@ impl Ws2p {
         let reason = state.rejection.map_or(reason, DisconnectReason::Rejected);
         debug!(?link, ?reason, "link closed");
         self.deadlines.set(Ws2pTimer::Link(link), None);
+
         for (query, _) in &state.pending_requests {
             self.deadlines.set(Ws2pTimer::Query(link, *query), None);
             self.notify(Ws2pEvent::Response {
@@ -479,6 +502,7 @@ impl Ws2p {
                 response: Response::NoResponse,
             });
         }
+
         self.schedule_redial(link);
         self.notify(Ws2pEvent::Disconnected {
             link,
@@ -495,6 +519,7 @@ impl Ws2p {
         let state = self.links.get(&link).filter(|state| {
             state.is_connected && state.pending_requests.len() < MAX_PENDING_REQUESTS
         })?;
+
         if state.is_v2() {
             id = id.to_v2();
             let request = ChainRequest::new(id, query)?;
@@ -503,6 +528,7 @@ impl Ws2p {
             let body = query.to_body()?;
             self.send(link, frame::request(&alloc::format!("{id}"), &body).into());
         }
+
         let state = self.links.get_mut(&link)?;
         state.pending_requests.push((id, query));
         self.deadlines.set(
@@ -542,6 +568,7 @@ impl Ws2p {
             self.record_error(link, ProtocolError::UnknownRequest);
             return None;
         };
+
         let (query, request) = state.pending_requests.swap_remove(index);
         self.deadlines.set(Ws2pTimer::Query(link, query), None);
         Some((query, request))
@@ -573,6 +600,7 @@ impl Ws2p {
                 self.insert_peer_document(document);
             }
         }
+
         self.notify(Ws2pEvent::Response {
             link,
             query,
@@ -606,10 +634,12 @@ impl Ws2p {
         let Some(key) = state.claimed_key() else {
             return;
         };
+
         let is_nameless = body.is_none_or(|body| body.get("name").is_none());
         if state.status().is_peer_sync && is_nameless {
             return self.close_link(link, DisconnectReason::SyncEnded, false);
         }
+
         let query = if state.request_limiter.try_consume(self.now) {
             Query::decode(body.unwrap_or(&Value::Null))
         } else {
@@ -634,23 +664,23 @@ impl Ws2p {
         let found = DocumentKind::ALL
             .into_iter()
             .find_map(|kind| Some((kind, body.get(kind.json_key())?)));
-        let Some((kind, value)) = found else {
-            match body.get("heads").map(Value::as_array) {
-                Some(Some(heads)) if !heads.is_empty() => {
-                    self.handle_heads(
-                        link,
-                        heads
-                            .iter()
-                            .filter_map(|head| RawHead::deserialize(head).ok()),
-                    );
-                }
-                // WS-17: `heads` is empty or not an array.
-                Some(_) => self.record_invalid_document(link, sha256(&[b"heads"])),
-                None => debug!(?link, "ignoring push of unknown kind"),
+        if let Some((kind, value)) = found {
+            return self.handle_document(link, kind, value);
+        }
+
+        match body.get("heads").map(Value::as_array) {
+            Some(Some(heads)) if !heads.is_empty() => {
+                self.handle_heads(
+                    link,
+                    heads
+                        .iter()
+                        .filter_map(|head| RawHead::deserialize(head).ok()),
+                );
             }
-            return;
-        };
-        self.handle_document(link, kind, value);
+            // WS-17: `heads` is empty or not an array.
+            Some(_) => self.record_invalid_document(link, sha256(&[b"heads"])),
+            None => debug!(?link, "ignoring push of unknown kind"),
+        }
     }
 
     /// Verifies a pushed document, and reports it to the host if it is new.
@@ -666,6 +696,7 @@ impl Ws2p {
             );
             return;
         }
+
         let document = match Document::from_value(kind, value, &self.config.currency, &*self.crypto)
         {
             Ok(document) => document,
@@ -675,6 +706,7 @@ impl Ws2p {
                 return self.record_invalid_document(link, hash);
             }
         };
+
         state.known_documents.insert(self.now, *document.hash());
         // WS-16: duplicates are normal, because Duniter also relays a document back to its sender.
         if self.seen_documents.insert(self.now, *document.hash())
@@ -689,7 +721,9 @@ impl Ws2p {
     /// Pushes a document to each peer that is not known to have it (WS-16).
     pub(super) fn broadcast_document(&mut self, document: &Document) {
         self.seen_documents.insert(self.now, *document.hash());
-        let (name, key) = (document.kind().name(), document.kind().json_key());
+
+        let name = document.kind().name();
+        let key = document.kind().json_key();
         let text: Arc<str> = frame::push(name, key, document.json()).into();
         let mut v2_links = Vec::new();
         for (link, state) in &mut self.links {
@@ -706,6 +740,7 @@ impl Ws2p {
                 });
             }
         }
+
         if let Some(payload) = Payload::from_document(document) {
             self.send_payload_to(v2_links, payload);
         }
@@ -717,6 +752,7 @@ impl Ws2p {
         let Some(key) = self.links.get(&link).and_then(LinkState::claimed_key) else {
             return;
         };
+
         let count = self.invalid_documents.entry(self.now, (key, document));
         *count += 1;
         if *count >= BAN_THRESHOLD && key != self.key {
@@ -726,6 +762,7 @@ impl Ws2p {
                 "banning peer for repeating an invalid document"
             );
             self.access.banned.insert(self.now, key);
+
             let links: Vec<LinkId> = self
                 .links
                 .iter()
@@ -757,6 +794,7 @@ impl Ws2p {
             .map(|(link, peer)| (self.access.priority(policy, &peer.key), link))
             .collect();
         ranked.sort_unstable_by_key(|(priority, link)| (*priority, core::cmp::Reverse(*link)));
+
         let excess = (ranked.len() + spare).saturating_sub(policy.max_links);
         for (_, link) in ranked.into_iter().take(excess) {
             self.close_link(link, DisconnectReason::Evicted, false);

@@ -86,6 +86,14 @@ struct DialTarget {
     mode: LinkMode,
 }
 
+/// A known node that has not been dialled in the current round.
+struct DialCandidate {
+    key: PubKey,
+    /// See [`Ws2p::rank`].
+    rank: (u8, u64),
+    target: DialTarget,
+}
+
 /// An address that the host configured, which is redialled whenever its link fails.
 #[derive(Debug)]
 struct PersistentPeer {
@@ -370,26 +378,26 @@ impl Ws2p {
                 || (signed_at != before_genesis
                     && signed_at.number + MAX_PEER_AGE / 2 > current.number)
         };
-        let own = self
-            .peers
-            .own_document
-            .take()
-            .filter(|own| is_fresh(own.stamp()))
-            .unwrap_or_else(|| {
-                let lines: Vec<String> = self
-                    .config
-                    .endpoints
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect();
-                Document::sign_peer(
-                    &self.config.currency,
-                    self.key,
-                    &*self.signer,
-                    current,
-                    &lines,
-                )
-            });
+
+        if let Some(own) = &self.peers.own_document
+            && is_fresh(own.stamp())
+        {
+            return own.clone();
+        }
+
+        let lines: Vec<String> = self
+            .config
+            .endpoints
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        let own = Document::sign_peer(
+            &self.config.currency,
+            self.key,
+            &*self.signer,
+            current,
+            &lines,
+        );
         self.peers.own_document.insert(own).clone()
     }
 
@@ -413,6 +421,7 @@ impl Ws2p {
         self.deadlines
             .set(Ws2pTimer::DialRound, Some(self.now + DIAL_ROUND_INTERVAL));
         self.peers.round += 1;
+
         if let Some(newest) = self.heads.current {
             // WS-33: live nodes renew their cards. A card dated in the future would never expire.
             let is_current = |card: &PeerCard| {
@@ -420,6 +429,7 @@ impl Ws2p {
             };
             self.peers.v2.retain(|_, known| is_current(&known.card));
         }
+
         let active_links = |is_dialled| {
             let peers = self
                 .links
@@ -431,6 +441,7 @@ impl Ws2p {
             .filter(|(_, peer)| peer.key != self.key)
             .count()
             == self.config.inbound.max_links;
+
         let accepted: Vec<PubKey> = active_links(false).map(|(_, peer)| peer.key).collect();
         // If two nodes dialled each other, only the one with the smaller key closes a link.
         let duplicates = active_links(true)
@@ -438,6 +449,8 @@ impl Ws2p {
         for link in duplicates.map(|(link, _)| link).collect::<Vec<_>>() {
             self.close_link(link, DisconnectReason::Duplicate, false);
         }
+
+        // Otherwise the first peers would keep all slots from newcomers of the same priority.
         if is_full && self.config.inbound.max_links > 0 {
             self.evict_excess_links(false, 1);
         }
@@ -454,77 +467,22 @@ impl Ws2p {
     /// Dials a batch of the highest-priority known peers that have not been tried in the current
     /// periodic dialling round. If `new` is given, considers only the peer with that public key.
     pub(super) fn dial_peers(&mut self, new: Option<PubKey>) {
-        let round = self.peers.round;
-        let mut candidates: Vec<((u8, u64), u64, PubKey, DialTarget)> = Vec::new();
-        // A card may have been stored by an earlier run that had version 2 enabled.
-        let is_reachable = |known: &V2Peer| {
-            self.config.v2.is_some() && known.card.address(self.config.reachability).is_some()
-        };
-        let has_card = |key| self.peers.v2_nodes(key).any(is_reachable);
-        for (key, peer) in &self.peers.v1 {
-            // WS-25: do not use version 1 for a peer that is reachable with version 2.
-            if peer.last_dial_round < round
-                && new.is_none_or(|new| new == *key)
-                && (*key == self.key || !has_card(*key))
-            {
-                // Dial every other node of this node's own key, but only one endpoint of any other
-                // key.
-                let endpoints = if *key == self.key {
-                    &peer.endpoints[..]
-                } else {
-                    &[]
-                };
-                let siblings = endpoints.iter().filter(|endpoint| {
-                    let v2_peer = self.peers.v2.get(&(*key, endpoint.node));
-                    endpoint.node != self.config.node && !v2_peer.is_some_and(is_reachable)
-                });
-                let best = self
-                    .config
-                    .reachability
-                    .choose(&peer.endpoints)
-                    .filter(|_| *key != self.key);
-                let mode = LinkMode::V1 { is_sync: false };
-                candidates.extend(siblings.chain(best).map(|endpoint| {
-                    let &Endpoint { node, is_tor, .. } = endpoint;
-                    (
-                        self.rank(key, is_tor),
-                        0,
-                        *key,
-                        DialTarget {
-                            node,
-                            url: endpoint.url(),
-                            mode,
-                        },
-                    )
-                }));
-            }
-        }
-        for ((key, node), known) in &self.peers.v2 {
-            if known.last_dial_round < round
-                && is_reachable(known)
-                && new.is_none_or(|new| new == *key)
-                && (*key, *node) != (self.key, self.config.node)
-            {
-                candidates.extend(known.card.address(self.config.reachability).map(
-                    |(url, is_tor)| {
-                        let target = DialTarget {
-                            node: *node,
-                            url,
-                            mode: LinkMode::V2(self.connect_kind()),
-                        };
-                        (self.rank(key, is_tor), 0, *key, target)
-                    },
-                ));
-            }
-        }
+        let mut candidates = self.v1_candidates(new);
+        candidates.extend(self.v2_candidates(new));
+
         // Break ties at random.
-        for (_, tiebreak, ..) in &mut candidates {
-            *tiebreak = self.random.u64();
-        }
-        candidates
-            .sort_unstable_by_key(|(rank, tiebreak, ..)| (core::cmp::Reverse(*rank), *tiebreak));
+        let mut candidates: Vec<_> = candidates
+            .into_iter()
+            .map(|candidate| (candidate, self.random.u64()))
+            .collect();
+        candidates.sort_unstable_by_key(|(candidate, tiebreak)| {
+            (core::cmp::Reverse(candidate.rank), *tiebreak)
+        });
+
+        let round = self.peers.round;
         let mut dialled = 0;
-        for (_, _, key, DialTarget { node, url, mode }) in candidates {
+        for (DialCandidate { key, target, .. }, _) in candidates {
+            let DialTarget { node, url, mode } = target;
             if dialled == DIAL_BATCH_SIZE || !self.may_dial(key, node) {
                 continue;
             }
@@ -537,10 +495,76 @@ impl Ws2p {
             self.add_link(Some(url), Some(key), Some(node), mode);
             dialled += 1;
         }
+
         if dialled > 0 {
             self.deadlines
                 .set(Ws2pTimer::DialBatch, Some(self.now + DIAL_BATCH_TIMEOUT));
         }
+    }
+
+    /// Returns the nodes to dial with version 1, of all keys or `only` of one.
+    fn v1_candidates(&self, only: Option<PubKey>) -> Vec<DialCandidate> {
+        // WS-25: do not use version 1 for a peer that is reachable with version 2.
+        let is_reachable = |known: &V2Peer| self.v2_address(known).is_some();
+
+        let mut candidates = Vec::new();
+        for (&key, peer) in &self.peers.v1 {
+            if peer.last_dial_round >= self.peers.round || only.is_some_and(|only| only != key) {
+                continue;
+            }
+
+            let candidate = |endpoint: &Endpoint| DialCandidate {
+                key,
+                rank: self.rank(&key, endpoint.is_tor),
+                target: DialTarget {
+                    node: endpoint.node,
+                    url: endpoint.url(),
+                    mode: LinkMode::V1 { is_sync: false },
+                },
+            };
+
+            // Dial every other node of this node's own key, but only one endpoint of any other key.
+            if key == self.key {
+                let siblings = peer.endpoints.iter().filter(|endpoint| {
+                    let v2_peer = self.peers.v2.get(&(key, endpoint.node));
+                    endpoint.node != self.config.node && !v2_peer.is_some_and(is_reachable)
+                });
+                candidates.extend(siblings.map(candidate));
+            } else if !self.peers.v2_nodes(key).any(is_reachable) {
+                let best = self.config.reachability.choose(&peer.endpoints);
+                candidates.extend(best.map(candidate));
+            }
+        }
+        candidates
+    }
+
+    /// Returns the nodes to dial with version 2, of all keys or `only` of one.
+    fn v2_candidates(&self, only: Option<PubKey>) -> Vec<DialCandidate> {
+        let mut candidates = Vec::new();
+        for (&(key, node), known) in &self.peers.v2 {
+            let is_own_node = key == self.key && node == self.config.node;
+            let is_due = known.last_dial_round < self.peers.round;
+            if is_own_node || !is_due || only.is_some_and(|only| only != key) {
+                continue;
+            }
+
+            if let Some((url, is_tor)) = self.v2_address(known) {
+                let mode = LinkMode::V2(self.connect_kind());
+                candidates.push(DialCandidate {
+                    key,
+                    rank: self.rank(&key, is_tor),
+                    target: DialTarget { node, url, mode },
+                });
+            }
+        }
+        candidates
+    }
+
+    /// Returns the URL at which this node can dial `known`, and whether it is a Tor endpoint.
+    fn v2_address(&self, known: &V2Peer) -> Option<(String, bool)> {
+        // A card may have been stored by an earlier run that had version 2 enabled.
+        self.config.v2.as_ref()?;
+        known.card.address(self.config.reachability)
     }
 
     /// Returns a peer's priority for dialling. Peers that share this node's key rank first, then
@@ -554,6 +578,7 @@ impl Ws2p {
         } else {
             u8::from(self.config.outbound.preferred.contains(key))
         };
+
         // A member can use the peer's member slots (index 0), any other node its mirror slots.
         let slot_kind = usize::from(!self.access.is_member(&self.key));
         (
@@ -574,6 +599,7 @@ impl Ws2p {
         if self.links.values().any(is_linked) || pending >= DIAL_BATCH_SIZE {
             return false;
         }
+
         let candidate = LinkPeer {
             key,
             node: Some(node),
@@ -597,7 +623,10 @@ impl Ws2p {
         else {
             return;
         };
-        let (url, key, mode) = (peer.url.clone(), peer.key, peer.mode);
+        let url = peer.url.clone();
+        let key = peer.key;
+        let mode = peer.mode;
+
         if key.is_some_and(|key| self.links.values().any(|state| state.key() == Some(key))) {
             // The peer already has another link to this node. Check again later.
             self.deadlines.set(
@@ -606,6 +635,7 @@ impl Ws2p {
             );
             return;
         }
+
         let link = self.add_link(Some(url), None, None, mode);
         self.peers.persistent[index].link = Some(link);
     }
@@ -616,6 +646,7 @@ impl Ws2p {
         let Some((index, peer)) = peers.find(|(_, peer)| peer.link == Some(link)) else {
             return;
         };
+
         let delay = backoff::delay(
             MIN_REDIAL_DELAY,
             MAX_REDIAL_DELAY,

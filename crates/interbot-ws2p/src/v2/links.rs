@@ -100,6 +100,7 @@ impl Ws2p {
         if session.last_received + IDLE_TIMEOUT <= now {
             return self.close_link(link, DisconnectReason::Timeout, false);
         }
+
         self.deadlines
             .set(Ws2pTimer::Link(link), Some(now + IDLE_TIMEOUT / 2));
         self.send_payload(
@@ -118,8 +119,10 @@ impl Ws2p {
         let Some((_, session)) = self.session(link) else {
             return;
         };
-        let (card, kind) = (session.negotiation.card.take(), session.negotiation.kind);
+        let card = session.negotiation.card.take();
+        let kind = session.negotiation.kind;
         self.handle_cards(link, card.into_iter().collect());
+
         if self
             .links
             .get(&link)
@@ -132,6 +135,7 @@ impl Ws2p {
                 .map(|known| known.card.clone())
                 .collect();
             self.send_cards(Vec::from([link]), &cards);
+
             let heads = self
                 .heads
                 .entries
@@ -140,6 +144,7 @@ impl Ws2p {
                 .collect();
             self.send_heads(Vec::from([link]), heads);
         }
+
         if let ConnectKind::Chunk(last) = kind {
             self.send_query(link, Query::Chunk { last });
         }
@@ -171,12 +176,15 @@ impl Ws2p {
         if bytes.len() > state.max_frame_len() {
             return self.close_link(link, DisconnectReason::FrameTooLarge, true);
         }
-        let (now, is_dialled) = (self.now, state.is_dialled());
+
+        let now = self.now;
+        let is_dialled = state.is_dialled();
         // WS-14: each frame needs a signature verification or a decryption.
         if !state.verification_limiter.try_consume(now) {
             debug!(?link, "dropping frame over the verification rate limit");
             return;
         }
+
         let Some((local, session)) = self.session(link) else {
             return;
         };
@@ -205,6 +213,7 @@ impl Ws2p {
             return;
         };
         let key = PubKey::from(message.issuer_pubkey);
+
         // WS-25: refuse a downgrade.
         if message.version != VERSION {
             return self.close_link(link, DisconnectReason::Downgrade, false);
@@ -223,7 +232,9 @@ impl Ws2p {
                 false,
             );
         }
-        let (is_connected, is_peer_sync) = (state.is_connected, state.status().is_peer_sync);
+
+        let is_connected = state.is_connected;
+        let is_peer_sync = state.status().is_peer_sync;
         match message.payload {
             payload @ (Payload::Connect(_)
             | Payload::Ack(_)
@@ -232,6 +243,7 @@ impl Ws2p {
             | Payload::Ko(_)) => {
                 self.negotiate(link, (key, Ws2pId(message.issuer_node_id)), payload)
             }
+
             _ if !is_connected => self.close_link(
                 link,
                 DisconnectReason::Protocol(ProtocolError::NotAuthenticated),
@@ -239,6 +251,7 @@ impl Ws2p {
             ),
             Payload::Request(request) => self.handle_v2_request(link, key, request),
             Payload::ReqRes(response) => self.handle_v2_response(link, response),
+
             // WS-9: the initiator of a sync link must not push.
             _ if is_peer_sync => self.close_link(link, DisconnectReason::SyncEnded, false),
             Payload::Peers(cards) => self.handle_cards(link, cards),
@@ -288,12 +301,18 @@ impl Ws2p {
     /// Advances the version 2 handshake of `link` by one message.
     fn negotiate(&mut self, link: LinkId, (key, node): (PubKey, Ws2pId), payload: Payload) {
         let features = self.features();
+
+        // The access check borrows the other links, so this one is taken out of the table
+        // meanwhile.
         let Some(mut state) = self.links.remove(&link) else {
             return;
         };
         let is_dialled = state.is_dialled();
         let is_expected = !is_dialled || state.node.is_none_or(|expected| expected == node);
-        let (access, links, now) = ((&mut self.access, &self.config), &self.links, self.now);
+
+        let access = (&mut self.access, &self.config);
+        let links = &self.links;
+        let now = self.now;
         let check_access = |is_sync| {
             let candidate = LinkPeer {
                 key,
@@ -306,6 +325,7 @@ impl Ws2p {
                 Err(RejectReason::KeyMismatch)
             }
         };
+
         let next = match &mut state.protocol {
             LinkProtocol::V2(session) => {
                 session
@@ -316,6 +336,7 @@ impl Ws2p {
         };
         state.node = Some(node);
         self.links.insert(link, state);
+
         match next {
             Ok(NegotiationStep::SendAck(challenge)) => {
                 if !is_dialled {
@@ -356,7 +377,8 @@ impl Ws2p {
     }
 
     fn send_connect(&mut self, link: LinkId) {
-        let (features, card) = (self.features(), self.own_card());
+        let features = self.features();
+        let card = self.own_card();
         let Some((_, session)) = self.session(link) else {
             return;
         };
@@ -374,6 +396,7 @@ impl Ws2p {
         if core::mem::replace(&mut session.negotiation.ok_sent, true) {
             return;
         }
+
         if self
             .config
             .v2
@@ -389,6 +412,7 @@ impl Ws2p {
                 }),
             );
         }
+
         self.send_payload(
             link,
             Payload::Ok(OkMessage {
@@ -416,6 +440,7 @@ impl Ws2p {
             let error = ReqResBody::BadRequest("Too many requests".into());
             return self.send_v2_response(link, id, error);
         }
+
         match body.to_query() {
             None => self.send_v2_response(link, id, ReqResBody::EmptyResponse),
             Some(query) => {
@@ -452,6 +477,7 @@ impl Ws2p {
             self.charge_response(link, bytes);
             return self.send_v2_response(link, id, response);
         }
+
         // WS-31: a request without a numeric id is the sync target of a handshake.
         let peer = self
             .session(link)
@@ -479,7 +505,9 @@ impl Ws2p {
         else {
             return;
         };
-        let (currency, crypto) = (&self.config.currency, &*self.crypto);
+
+        let currency = &self.config.currency;
+        let crypto = &*self.crypto;
         let read =
             |text: &str| Document::from_json(DocumentKind::Block, text, currency, crypto).ok();
         let response = body.into_response(request, read);
@@ -497,8 +525,10 @@ impl Ws2p {
         let max_created_on = self.heads.current.map_or(u64::MAX, |newest| {
             newest.number.saturating_add(MAX_PEER_AGE)
         });
+
         for card in cards.into_iter().filter(|card| card.node() != local) {
-            let (node, created_on) = (card.node(), u64::from(card.created_on()));
+            let node = card.node();
+            let created_on = u64::from(card.created_on());
             let stored = self
                 .peers
                 .v2
@@ -512,24 +542,28 @@ impl Ws2p {
                 trace!(?link, ?node, "dropping duplicate or outdated peer card");
                 continue;
             }
+
             // Charge for the card's own signature and for each certifier's.
             let signatures = 1 + card.certifiers().count() as u32;
-            if self.links.get_mut(&link).is_none_or(|state| {
+            let is_within_limit = self.links.get_mut(&link).is_some_and(|state| {
                 state
                     .verification_limiter
                     .consume(now, signatures)
-                    .is_some()
-            }) {
+                    .is_none()
+            });
+            if !is_within_limit {
                 debug!(
                     ?link,
                     "dropping peer cards over the verification rate limit"
                 );
                 break;
             }
+
             if !self.has_card_capacity(&card) {
                 debug!(?link, ?node, "dropping peer card: peer table is full");
                 continue;
             }
+
             if card.verify(&self.config.currency, &*self.crypto) {
                 let card = card.canonicalize();
                 self.store_card(card.clone());
@@ -539,6 +573,7 @@ impl Ws2p {
                 self.record_invalid_document(link, sha256(&[card.signed_text().as_bytes()]));
             }
         }
+
         self.send_cards(self.card_recipients(Some(link)), &new);
         for card in &new {
             self.dial_peers(Some(card.node().0));
@@ -563,27 +598,28 @@ impl Ws2p {
             .v2
             .as_ref()
             .filter(|v2| !v2.endpoints.is_empty())?;
+
         let newest = self.heads.current.map_or(0, |current| current.number);
         let is_fresh = |card: &PeerCard| {
             let created_on = u64::from(card.created_on());
-            created_on == newest || created_on > 0 && created_on + MAX_PEER_AGE / 2 > newest
+            created_on == newest || (created_on > 0 && created_on + MAX_PEER_AGE / 2 > newest)
         };
-        let card = self
-            .peers
-            .own_card
-            .take()
-            .filter(is_fresh)
-            .unwrap_or_else(|| {
-                let (currency, local) = (&self.config.currency, (self.key, self.config.node));
-                PeerCard::sign(
-                    &*self.signer,
-                    currency,
-                    local,
-                    newest,
-                    &v2.endpoints,
-                    &v2.certifiers,
-                )
-            });
+        if let Some(card) = &self.peers.own_card
+            && is_fresh(card)
+        {
+            return Some(card.clone());
+        }
+
+        let currency = &self.config.currency;
+        let local = (self.key, self.config.node);
+        let card = PeerCard::sign(
+            &*self.signer,
+            currency,
+            local,
+            newest,
+            &v2.endpoints,
+            &v2.certifiers,
+        );
         Some(self.peers.own_card.insert(card).clone())
     }
 
@@ -619,10 +655,9 @@ impl Ws2p {
     }
 
     fn session(&mut self, link: LinkId) -> Option<(SigningContext<'_>, &mut SessionV2)> {
-        let (currency, key) = (self.config.currency.as_str(), self.key);
         let local = SigningContext {
-            currency,
-            key,
+            currency: &self.config.currency,
+            key: self.key,
             signer: &*self.signer,
             crypto: &*self.crypto,
         };
@@ -645,6 +680,7 @@ impl Ws2p {
             issuer_pubkey: self.key.into(),
             payload,
         };
+
         for link in links {
             if let Some(bytes) = self
                 .session(link)

@@ -120,6 +120,9 @@ impl Pkstl {
         if !has_magic(frame) {
             return self.open(frame).map(PkstlOutput::Message).ok_or(PkstlError);
         }
+
+        // Both handshake messages start with 32 bytes: an ephemeral key in CONNECT, and the hash of
+        // one in ACK.
         let (message, signature) = frame.split_last_chunk().ok_or(PkstlError)?;
         let (kind, content) = parse(message).ok_or(PkstlError)?;
         let (first, rest) = content.split_first_chunk::<32>().ok_or(PkstlError)?;
@@ -132,6 +135,9 @@ impl Pkstl {
                 if !local.crypto.verify(key, message, signature) {
                     return Err(PkstlError);
                 }
+
+                // The salt is the greater of the two ephemeral keys, so that both sides choose the
+                // same.
                 let shared = local
                     .crypto
                     .ephemeral(self.secret.clone())
@@ -141,6 +147,7 @@ impl Pkstl {
                     PubKey::from_bytes(*key),
                     derive_keys(&shared, &self.public.max(*first)),
                 ));
+
                 let mut replies = if self.connect_sent {
                     Vec::new()
                 } else {
@@ -152,10 +159,13 @@ impl Pkstl {
                 }
                 Ok(PkstlOutput::Handshake(replies))
             }
+
+            // An ACK cannot be verified until CONNECT has named the peer's key.
             (ACK, None) if self.early_ack.is_none() => {
                 self.early_ack = Some(frame.into());
                 Ok(PkstlOutput::Handshake(Vec::new()))
             }
+
             (ACK, Some((key, _))) if !self.is_open => {
                 let is_valid = *first == sha256(&[&self.public])
                     && local.crypto.verify(key.as_bytes(), message, signature);
@@ -194,10 +204,12 @@ impl Pkstl {
                 },
             )
             .ok()?;
+
         let (message, hash) = message.split_last_chunk()?;
         let (kind, content) = parse(message).filter(|_| *hash == sha256(&[message]))?;
         let (number, text) = content.split_first_chunk()?;
         let number = u64::from_be_bytes(*number);
+
         let is_valid = kind == USER
             && (self.recv_seq..self.recv_seq.saturating_add(MAX_SEQUENCE_GAP)).contains(&number);
         if !is_valid {
@@ -239,6 +251,7 @@ pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 
         }
         Zeroizing::new(<[u8; 48]>::from(mac.finalize().into_bytes()))
     };
+
     let mut last = round(&[salt, &1_u32.to_be_bytes()]);
     let mut keys = last.clone();
     for _ in 1..3 {

@@ -148,6 +148,7 @@ impl SyncTarget {
         {
             return None;
         }
+
         let chunks = if let ConnectKind::Chunk(_) = peer {
             0
         } else {
@@ -173,6 +174,7 @@ impl ChainRequest {
                 u16::try_from(count.min(MAX_BLOCKS)).unwrap_or(u16::MAX),
             ))
         };
+
         let body = match query {
             Query::Current => RequestBody::CurrentBlockstamp,
             Query::Hashes { count, from } => {
@@ -208,6 +210,7 @@ impl ChainRequest {
             }
             _ => return None,
         };
+
         Some(Self {
             id: id.0 as u32,
             body,
@@ -258,6 +261,7 @@ impl ReqResBody {
         let stamps = |from: u64, count| {
             (from..from.saturating_add(count)).map_while(|number| store.stamp(number))
         };
+
         match query {
             Query::Hashes { count, .. } | Query::Blocks { count, .. } if count > MAX_BLOCKS => {
                 Self::BadRequest("Count is too high".into())
@@ -344,6 +348,7 @@ impl ReqResBody {
                 .map(|text| read(text))
                 .collect::<Option<Vec<Document>>>()
         };
+
         match (query, self) {
             (_, Self::EmptyResponse) => Response::Empty,
             (_, Self::BadRequest(reason)) => Response::Error(quoted(&reason)),
@@ -365,6 +370,7 @@ impl ReqResBody {
                 let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
                     return Response::Empty;
                 };
+
                 let first = first.stamp().number;
                 match query {
                     Query::Block { number } if number == first => {
@@ -401,6 +407,7 @@ impl WotFolder {
         let key = |value: &Value| Some(WireKey::from(value.as_str()?.parse::<PubKey>().ok()?));
         let sig = |value: &Value| Some(Sig::from(parse_signature(value.as_str()?)?));
         let stamp = |value: &Value| value.as_str()?.parse::<Blockstamp>().ok();
+
         let pubkey = key(&identity["pubkey"])?;
         let membership = identity["pendingMemberships"].get(0)?;
         let certification = |cert: &Value| {
@@ -412,6 +419,7 @@ impl WotFolder {
                 signature: sig(&cert["sig"])?,
             })
         };
+
         Some(Self {
             username: identity["uid"].as_str()?.into(),
             blockstamp: stamp(&identity["meta"]["timestamp"])?.into(),
@@ -433,6 +441,7 @@ impl WotFolder {
         let sig = |sig: &Sig| encode_signature(&sig.content);
         let key = |key: WireKey| PubKey::from(key).to_string();
         let stamp = |stamp: WireStamp| Blockstamp::from(stamp).to_string();
+
         let certification = |cert: &CompactCert| {
             json!({
                 "from": key(cert.issuer),
@@ -446,6 +455,7 @@ impl WotFolder {
             "blockstamp": stamp(self.membership.0),
             "sig": sig(&self.membership.1),
         });
+
         json!({
             "pubkey": key(self.pubkey),
             "uid": self.username,

@@ -75,19 +75,24 @@ impl Chain {
             .skip_while(|block| self.contains(&block.stamp()))
         {
             let follows = new.last().is_none_or(|last| {
-                let (last, next) = (last.stamp(), block.stamp());
+                let last = last.stamp();
+                let next = block.stamp();
                 last.number.checked_add(1) == Some(next.number)
                     && block.previous_hash() == Some(last.hash)
             });
-            if !follows || requires_verified_content && !block.is_content_verified() {
+            if !follows || (requires_verified_content && !block.is_content_verified()) {
                 break;
             }
             new.push(block);
         }
+
         let (Some(first), Some(last)) = (new.first(), new.last()) else {
             return ExtendOutcome::AlreadyKnown;
         };
-        let (first_number, last) = (first.stamp().number, last.stamp().number);
+        let first_number = first.stamp().number;
+        let last_number = last.stamp().number;
+
+        // An empty chain can start anywhere.
         if let Some(newest) = self.newest() {
             let before = first_number
                 .checked_sub(1)
@@ -96,11 +101,13 @@ impl Chain {
                 return ExtendOutcome::MissingParent;
             }
             if first_number <= newest.number
-                && last < newest.number.saturating_add(FORK_SWITCH_LEAD)
+                && last_number < newest.number.saturating_add(FORK_SWITCH_LEAD)
             {
                 return ExtendOutcome::ShortFork;
             }
         }
+
+        // On a fork, the new blocks replace the stored ones from the same height on.
         self.blocks.split_off(&first_number);
         self.blocks.extend(
             new.iter()

@@ -30,7 +30,9 @@ pub(crate) fn node_config(
 
     let advertised = advertised_urls(options, local);
     for url in &advertised {
-        let (host, port, path) = (url.host(), url.port(), url.path().trim_matches('/'));
+        let host = url.host();
+        let port = url.port();
+        let path = url.path().trim_matches('/');
         let api = if url.is_onion() { "WS2PTOR" } else { "WS2P" };
         let line = format!("{api} {} {host} {port} {path}", config.node);
         let endpoint: Endpoint = line.trim_end().parse().map_err(|_| {
@@ -42,6 +44,7 @@ pub(crate) fn node_config(
         })?;
         config.endpoints.push(endpoint);
     }
+
     if options.is_v2_enabled() {
         let mut v2 = V2Config::default();
         v2.endpoints = advertised
@@ -94,6 +97,7 @@ fn endpoint_v2(url: &Address, api_features: u8) -> EndpointV2 {
         ),
         ..EndpointV2::default()
     };
+
     match url.host().parse() {
         Ok(IpAddr::V4(ip)) => endpoint.ip_v4 = Some(ip),
         Ok(IpAddr::V6(ip)) => endpoint.ip_v6 = Some(ip),

@@ -52,6 +52,7 @@ impl Dialler {
         };
         let stream = stream.map_err(|error| error.to_string())?;
         let _ = stream.set_nodelay(true);
+
         let opened =
             client_async_tls_with_config(text, stream, Some(sockets::config()), None).await;
         opened

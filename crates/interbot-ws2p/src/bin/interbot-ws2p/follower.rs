@@ -175,6 +175,7 @@ impl Follower {
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node, &mut report);
             }
+
             // The block will arrive with the chunks.
             Ws2pEvent::UnknownBlock { link, .. } if self.sources.contains_key(&link) => {}
             Ws2pEvent::UnknownBlock { link, stamp } => {
@@ -195,45 +196,61 @@ impl Follower {
                     node.publish(now, &document);
                 }
             }
+
             Ws2pEvent::Response {
                 link,
                 query,
                 response,
             } => {
-                let purpose = self.requests.remove(&query);
-                match (purpose, response) {
-                    (Some(Purpose::Tip), Response::Block(Some(block))) => {
-                        self.handle_peer_block(now, node, link, block.stamp())
-                    }
-                    (Some(Purpose::Tip), Response::CurrentBlockstamp(stamp)) => {
-                        self.handle_peer_block(now, node, link, stamp)
-                    }
-                    (Some(Purpose::SyncChunk), Response::Documents(blocks)) => {
-                        if let ExtendOutcome::Extended(blocks) = self.extend(link, blocks) {
-                            for block in blocks {
-                                report(&block);
-                                node.add_block(now, block.stamp());
-                            }
-                        }
-                        self.fetch_chunk(now, node, link);
-                    }
-                    // The peer did not deliver a chunk that it announced. Other peers may have it.
-                    (Some(Purpose::SyncChunk), _) => node.close(now, link),
-                    (Some(Purpose::ForkBlock), Response::Block(Some(block)))
-                        if self.trust.accepts(link, &block) =>
-                    {
-                        self.handle_block(now, node, link, block, &mut report)
-                    }
-                    (Some(Purpose::Chunk(download)), response) => {
-                        self.handle_chunk(now, node, link, download, response, &mut report);
-                        self.resume(now, node, &mut report);
-                    }
-                    (Some(Purpose::Probe(search)), response) => {
-                        self.handle_probe(now, node, link, search, response);
-                        self.resume(now, node, &mut report);
-                    }
-                    _ => {}
+                if let Some(purpose) = self.requests.remove(&query) {
+                    self.handle_response(now, node, link, purpose, response, &mut report);
                 }
+            }
+            _ => {}
+        }
+    }
+
+    fn handle_response(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        purpose: Purpose,
+        response: Response,
+        report: &mut impl FnMut(&Document),
+    ) {
+        match (purpose, response) {
+            (Purpose::Tip, Response::Block(Some(block))) => {
+                self.handle_peer_block(now, node, link, block.stamp())
+            }
+            (Purpose::Tip, Response::CurrentBlockstamp(stamp)) => {
+                self.handle_peer_block(now, node, link, stamp)
+            }
+
+            (Purpose::SyncChunk, Response::Documents(blocks)) => {
+                if let ExtendOutcome::Extended(blocks) = self.extend(link, blocks) {
+                    for block in blocks {
+                        report(&block);
+                        node.add_block(now, block.stamp());
+                    }
+                }
+                self.fetch_chunk(now, node, link);
+            }
+            // The peer did not deliver a chunk that it announced. Other peers may have it.
+            (Purpose::SyncChunk, _) => node.close(now, link),
+
+            (Purpose::ForkBlock, Response::Block(Some(block)))
+                if self.trust.accepts(link, &block) =>
+            {
+                self.handle_block(now, node, link, block, report)
+            }
+            (Purpose::Chunk(download), response) => {
+                self.handle_chunk(now, node, link, download, response, report);
+                self.resume(now, node, report);
+            }
+            (Purpose::Probe(search), response) => {
+                self.handle_probe(now, node, link, search, response);
+                self.resume(now, node, report);
             }
             _ => {}
         }
@@ -294,6 +311,7 @@ impl Follower {
         if self.chain.contains(&stamp) {
             return;
         }
+
         if self
             .chain
             .newest()
@@ -494,6 +512,7 @@ impl Follower {
         if self.chain.requires_verified_content() && !block.is_content_verified() {
             return node.reject_document(now, link, &block);
         }
+
         // An empty chain starts with the genesis block, or with ancestors fetched from the peer.
         let lacks_ancestors = self.chain.newest().is_none() && block.stamp().number > 0;
         let outcome = if lacks_ancestors {
@@ -501,6 +520,7 @@ impl Follower {
         } else {
             self.chain.extend(vec![block.clone()])
         };
+
         match outcome {
             ExtendOutcome::AlreadyKnown => {}
             ExtendOutcome::MissingParent => {
@@ -532,6 +552,7 @@ impl Follower {
                 self.orphans.insert(link, block);
                 continue;
             }
+
             node.publish(now, &block);
             if !self.chain.contains(&block.stamp()) {
                 report(&block);

@@ -68,10 +68,8 @@ async fn serve(stream: TcpStream, inputs: mpsc::Sender<Input>) -> Result<(), Fai
         .await?
         .downcast::<TokioIo<TcpStream>>()
         .map_err(|_| "not a TCP stream")?;
-    let (stream, received) = (
-        MaybeTlsStream::Plain(parts.io.into_inner()),
-        parts.read_buf.into(),
-    );
+    let stream = MaybeTlsStream::Plain(parts.io.into_inner());
+    let received = parts.read_buf.into();
     let config = Some(sockets::config());
     let socket = WebSocketStream::from_partially_read(stream, received, Role::Server, config).await;
     let _ = inputs.send(Input::Accepted(Box::new(socket), is_v2)).await;
@@ -84,6 +82,7 @@ async fn respond(
     upgrades: &mpsc::Sender<(OnUpgrade, bool)>,
 ) -> Result<Response<String>, Failure> {
     let text = |status, text: String| Ok(Response::builder().status(status).body(text + "\n")?);
+
     if request.headers().contains_key(UPGRADE) && request.uri().path() != HEADS_PATH {
         let response = match create_response_with_body(&request, String::new) {
             Ok(response) => response,
@@ -93,6 +92,7 @@ async fn respond(
         upgrades.try_send((hyper::upgrade::on(&mut request), is_v2))?;
         return Ok(response);
     }
+
     if request.uri().path() != HEADS_PATH {
         return text(
             StatusCode::NOT_FOUND,
@@ -102,6 +102,7 @@ async fn respond(
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "use GET".into());
     }
+
     let (reply, table) = oneshot::channel();
     inputs
         .send(Input::HeadsRequested(reply))

@@ -16,6 +16,7 @@ mod sockets;
 mod trust;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,44 +60,29 @@ async fn run(options: Options) -> Result<(), Error> {
     };
     let configured = || options.dial.iter().chain(&options.dial_v2);
     for url in configured() {
-        parse_url(url)
-            .and_then(|url| Ok(dialler.route(&url)?))
-            .map_err(|reason| {
-                Error::new(
-                    ErrorKind::InvalidArgument,
-                    format!("cannot dial {url}: {reason}"),
-                )
-                .with_hint("see --tor-proxy and --tor-policy")
-            })?;
+        check_dialable(dialler, url)?;
     }
-    let (mut members, blocks) = (options.members()?, options.blocks()?);
+
+    let mut members = options.members()?;
+    let blocks = options.blocks()?;
     members.extend(blocks.iter().map(Document::issuer));
+
     let mut seeds = [[0; 32]; 2];
     getrandom::fill(seeds.as_flattened_mut()).map_err(|error| Error::new(ErrorKind::Io, error))?;
     let identity = options.identity(seeds[0])?;
-    let (key, reporter) = (
-        PubKey::from_identity(&identity),
-        Reporter::new(options.json),
-    );
+    let key = PubKey::from_identity(&identity);
+    let reporter = Reporter::new(options.json);
 
     let (inputs, mut queue) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let mut local = None;
     if let Some(address) = options.listen {
-        let cannot_listen = |error| {
-            Error::new(
-                ErrorKind::Io,
-                format!("cannot listen on {address}: {error}"),
-            )
-            .with_hint("choose another address with --listen")
-        };
-        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
-        local = Some(listener.local_addr().map_err(cannot_listen)?);
-        tokio::spawn(listener::accept(listener, inputs.clone()));
+        local = Some(listen(address, inputs.clone()).await?);
     }
     let config = config::node_config(&options, &key, local)?;
     if let Some(local) = local {
         reporter.listening(&local.to_string(), &key);
     }
+
     let clock = Clock::start();
     let mut host = Host {
         node: Ws2p::new(
@@ -116,6 +102,7 @@ async fn run(options: Options) -> Result<(), Error> {
         inputs,
         clock,
     };
+
     host.follower
         .load_blocks(clock.now(), &mut host.node, blocks);
     host.node.set_members(clock.now(), members);
@@ -161,6 +148,36 @@ async fn run(options: Options) -> Result<(), Error> {
 
     host.save_peers();
     Ok(())
+}
+
+/// Fails if the Tor policy rules out `url`, which would otherwise be redialled forever.
+fn check_dialable(dialler: Dialler, url: &str) -> Result<(), Error> {
+    parse_url(url)
+        .and_then(|url| Ok(dialler.route(&url)?))
+        .map_err(|reason| {
+            Error::new(
+                ErrorKind::InvalidArgument,
+                format!("cannot dial {url}: {reason}"),
+            )
+            .with_hint("see --tor-proxy and --tor-policy")
+        })?;
+    Ok(())
+}
+
+/// Starts accepting connections, and returns the address that was bound.
+async fn listen(address: SocketAddr, inputs: mpsc::Sender<Input>) -> Result<SocketAddr, Error> {
+    let cannot_listen = |error| {
+        Error::new(
+            ErrorKind::Io,
+            format!("cannot listen on {address}: {error}"),
+        )
+        .with_hint("choose another address with --listen")
+    };
+    let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+    let local = listener.local_addr().map_err(cannot_listen)?;
+
+    tokio::spawn(listener::accept(listener, inputs));
+    Ok(local)
 }
 
 /// Connects the state machine to the sockets, the chain and the output.
@@ -278,14 +295,12 @@ impl Host {
     /// Prints why a dial failed, unless the previous dial to that address failed for the same
     /// reason.
     fn report_dial_failure(&mut self, link: LinkId, cause: &str) {
-        if let Some(url) = self.dialled.remove(&link)
-            && self
-                .configured
-                .insert(url.clone(), Some(cause.into()))
-                .flatten()
-                .as_deref()
-                != Some(cause)
-        {
+        let Some(url) = self.dialled.remove(&link) else {
+            return;
+        };
+
+        let previous = self.configured.insert(url.clone(), Some(cause.into()));
+        if previous.flatten().as_deref() != Some(cause) {
             eprintln!("warning: {url}: {}; retrying", report::sanitise(cause));
         }
     }
@@ -340,7 +355,9 @@ impl Host {
             Ws2pEvent::Head { head, .. } => self.reporter.head(head),
             _ => {}
         }
-        let (now, reporter) = (self.clock.now(), &mut self.reporter);
+
+        let now = self.clock.now();
+        let reporter = &mut self.reporter;
         self.follower
             .handle_event(now, &mut self.node, event, |document| {
                 reporter.document(document)

@@ -35,8 +35,10 @@ impl Pool {
                 .cloned()
                 .unwrap_or_default()
         };
-        let (issuer, stamp) = (document.issuer().to_string(), document.stamp().to_string());
+        let issuer = document.issuer().to_string();
+        let stamp = document.stamp().to_string();
         let sig = any(&["sig", "signature"]);
+
         let (documents, entry) = match document.kind() {
             DocumentKind::Identity => {
                 let meta = json!({ "timestamp": stamp });
@@ -66,7 +68,8 @@ impl Pool {
                 )
             }
             DocumentKind::Membership => {
-                let (direction, certts) = (any(&["type", "membership"]), any(&["certts"]));
+                let direction = any(&["type", "membership"]);
+                let certts = any(&["certts"]);
                 let entry = json!({
                     "membership": direction,
                     "type": direction,
@@ -80,6 +83,7 @@ impl Pool {
             }
             _ => return true,
         };
+
         let is_new = documents.iter().all(|(hash, _)| hash != document.hash());
         if is_new {
             documents.push_back((*document.hash(), entry));
@@ -100,6 +104,7 @@ impl Pool {
                 .map(|(_, entry)| entry.clone())
                 .collect()
         };
+
         let identities = self.identities.iter().filter_map(|(_, identity)| {
             let key = &identity["pubkey"];
             let certifications = matching(&self.certifications, "to", key);

@@ -54,7 +54,8 @@ impl Reporter {
     /// Reports a document. As text, blocks are left to the HEADs, because they arrive by the
     /// thousand.
     pub(crate) fn document(&self, document: &Document) {
-        let (kind, issuer) = (document.kind().name(), document.issuer().to_string());
+        let kind = document.kind().name();
+        let issuer = document.issuer().to_string();
         let mut fields = json!({ "type": kind, "issuer": issuer });
         let is_block = document.kind() == DocumentKind::Block;
         if is_block {
@@ -65,9 +66,11 @@ impl Reporter {
     }
 
     pub(crate) fn head(&self, head: &SignedHead) {
-        let (line, step) = (head.line(), head.step());
+        let line = head.line();
+        let step = head.step();
         let fields =
             json!({ "pubkey": line.pubkey, "blockstamp": line.stamp.to_string(), "step": step });
+
         let [software, version] = line.software;
         let step = step.map_or_else(String::new, |step| format!(", step {step}"));
         let text = format!(

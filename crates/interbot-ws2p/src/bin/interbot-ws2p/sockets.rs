@@ -169,7 +169,8 @@ async fn write<S>(
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Some(message) = queue.recv().await {
-        let (is_last, length) = (message.is_close(), message.len());
+        let is_last = message.is_close();
+        let length = message.len();
         if sink.send(message).await.is_err() {
             return;
         }
@@ -178,6 +179,7 @@ async fn write<S>(
         }
         queued_bytes.fetch_sub(length, Ordering::Relaxed);
     }
+
     tokio::time::sleep(CLOSE_LINGER).await;
     reader.abort();
 }

@@ -36,6 +36,6 @@ impl Trust {
     pub(crate) fn accepts(&self, link: LinkId, block: &Document) -> bool {
         // The signature covers the block's number and parent only through the content hash.
         self.links.contains(&link)
-            || self.members.contains(&block.issuer()) && block.is_content_verified()
+            || (self.members.contains(&block.issuer()) && block.is_content_verified())
     }
 }
