@@ -176,13 +176,14 @@ impl Ws2p {
     /// Returns the known peers, for [`add_stored_peer`](Self::add_stored_peer) after a restart.
     ///
     /// Each is one line of JSON of at most [`MAX_PEER_DOCUMENT_LEN`] bytes: a peer document that
-    /// has a WS2P endpoint, or a [`PeerCard`]. There are at most [`MAX_PEERS`] of either kind.
+    /// has a WS2P endpoint of another node, or a [`PeerCard`]. There are at most [`MAX_PEERS`] of
+    /// either kind.
     pub fn stored_peers(&self) -> impl Iterator<Item = String> {
         let documents = self
             .peers
             .v1
             .values()
-            .filter(|peer| !peer.endpoints.is_empty())
+            .filter(|peer| self.lists_other_node(peer))
             .map(|peer| String::from(peer.document.json()));
         let cards = self
             .peers
@@ -190,6 +191,15 @@ impl Ws2p {
             .values()
             .filter_map(|peer| serde_json::to_string(&peer.card).ok());
         documents.chain(cards)
+    }
+
+    /// Returns `false` for a document without endpoints, and for this node's own from an earlier
+    /// run, which peers send back.
+    fn lists_other_node(&self, peer: &V1Peer) -> bool {
+        let has_own_key = peer.document.issuer() == self.key;
+        peer.endpoints
+            .iter()
+            .any(|endpoint| !has_own_key || endpoint.node != self.config.node)
     }
 
     /// Returns a number that increases whenever [`stored_peers`](Self::stored_peers) may have a new

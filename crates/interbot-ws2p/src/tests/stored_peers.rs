@@ -33,3 +33,12 @@ fn expired_document_of_a_member_is_dialled_and_survives_a_flood() {
     assert_eq!(node.stored_peers().count(), 101);
     assert!(node.stored_peers().any(|line| line == member.json()));
 }
+
+#[test]
+fn only_documents_that_lead_to_another_node_are_saved() {
+    for (node_id, endpoints, expected) in [(0xa, 1, 0), (0xb, 1, 1), (0xb, 0, 0)] {
+        let mut node = new_node("1", config(node_id));
+        assert!(node.insert_peer_document(&peer_document(1, 1, endpoints)));
+        assert_eq!(node.stored_peers().count(), expected);
+    }
+}
