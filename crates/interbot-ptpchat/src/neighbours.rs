@@ -247,7 +247,7 @@ impl Ptpchat {
 
     /// Returns whether `node` is known to be another node than the anonymous one at `address`.
     fn is_id_taken(&self, node: &ChatNode, address: SocketAddr) -> bool {
-        // A node that signs has its id in HELLO. The certificate cache can be flushed by a flood, so
+        // A node that signs has its id in HELLO. A flood can flush the certificate cache, so
         // the members of closed channels are checked too.
         let signs = *node == self.local
             || self.certificates.get(&node.id).is_some_and(Result::is_ok)

@@ -48,7 +48,7 @@ impl PeerFile {
         })
     }
 
-    /// Replaces the file if `node` has learnt of a peer. After a failure, the next call tries again.
+    /// Replaces the file if `node` has learnt of a peer. After a failure, the next call retries.
     pub(crate) fn save(&mut self, node: &Ws2p) {
         if self.saved_revision == node.peers_revision() {
             return;
