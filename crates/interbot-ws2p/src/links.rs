@@ -754,7 +754,7 @@ impl Ws2p {
         };
 
         let count = self.invalid_documents.entry(self.now, (key, document));
-        *count += 1;
+        *count = count.saturating_add(1);
         if *count >= BAN_THRESHOLD && key != self.key {
             warn!(
                 ?link,

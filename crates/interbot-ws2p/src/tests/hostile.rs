@@ -236,6 +236,16 @@ fn peer_sending_same_invalid_document_five_times_is_banned_for_two_minutes() {
 }
 
 #[test]
+fn node_of_the_same_key_may_repeat_an_invalid_document_without_limit() {
+    let mut node = new_node("1", config(1));
+    let link = ScriptedPeer::new("1").handshake(&mut node, secs(0), "CONNECT");
+    for _ in 0..=u8::MAX {
+        node.handle_text(secs(0), link, &heads_frame(&[]));
+    }
+    assert_eq!(node.connected().count(), 1);
+}
+
+#[test]
 fn chain_tip_announcement_flood_hits_signature_verification_rate_limit() {
     let (mut node, peer, link) = connected_node();
     let valid = peer.head(&stamp(5).to_string(), 1);
