@@ -472,6 +472,20 @@ impl Ws2p {
     pub(super) fn finish_dial_batch(&mut self) {
         self.evict_excess_links(true, 0);
         self.dial_peers(None);
+
+        // Handshakes can outlast their batch, and leave no room for the next one yet.
+        if self.is_dial_batch_full() {
+            self.deadlines
+                .set(Ws2pTimer::DialBatch, Some(self.now + DIAL_BATCH_TIMEOUT));
+        }
+    }
+
+    fn is_dial_batch_full(&self) -> bool {
+        let pending = self
+            .links
+            .values()
+            .filter(|state| state.is_dialled() && state.key().is_none());
+        pending.count() >= DIAL_BATCH_SIZE
     }
 
     /// Dials a batch of the highest-priority known peers that have not been tried in the current
@@ -601,12 +615,7 @@ impl Ws2p {
     /// into the current batch of dials.
     fn may_dial(&mut self, key: PubKey, node: Ws2pId) -> bool {
         let is_linked = |state: &LinkState| state.claimed_key() == Some(key) && key != self.key;
-        let pending = self
-            .links
-            .values()
-            .filter(|state| state.is_dialled() && state.key().is_none())
-            .count();
-        if self.links.values().any(is_linked) || pending >= DIAL_BATCH_SIZE {
+        if self.links.values().any(is_linked) || self.is_dial_batch_full() {
             return false;
         }
 

@@ -42,3 +42,25 @@ fn only_documents_that_lead_to_another_node_are_saved() {
         assert_eq!(node.stored_peers().count(), expected);
     }
 }
+
+#[test]
+fn batch_of_silent_peers_does_not_end_the_dial_round() {
+    let mut node = new_node("cat", config(1));
+    for seed in 1..=6 {
+        let document = peer_document(seed, 1, 1);
+        node.add_stored_peer(secs(0), document.json()).unwrap();
+    }
+
+    // Each socket opens after a second, and then stays silent.
+    let mut dials = 0;
+    for second in 0..60 {
+        node.handle_timeout(secs(second));
+        for action in actions(&mut node) {
+            if let Ws2pAction::Dial { link, .. } = action {
+                node.handle_dialled(secs(second + 1), link);
+                dials += 1;
+            }
+        }
+    }
+    assert_eq!(dials, 6);
+}
