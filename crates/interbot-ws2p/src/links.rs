@@ -23,6 +23,7 @@ use crate::expiring_map::ExpiringMap;
 use crate::frame::{self, ProtocolError, V1Message};
 use crate::handshake::{AuthMessage, Handshake, HandshakeStatus, HandshakeStep};
 use crate::head::RawHead;
+use crate::peers::MAX_PEER_DOCUMENT_LEN;
 use crate::query::{Query, Reply, Response};
 use crate::text::{PubKey, Ws2pId};
 use crate::v2::{ChainRequest, ConnectKind, IDLE_TIMEOUT, Payload, SessionV2};
@@ -706,6 +707,12 @@ impl Ws2p {
                 return self.record_invalid_document(link, hash);
             }
         };
+
+        // Padding in unsigned fields leaves the hash unchanged, so this must not count as seen.
+        if kind == DocumentKind::Peer && document.json().len() > MAX_PEER_DOCUMENT_LEN {
+            debug!(?link, "dropping oversized peer document");
+            return;
+        }
 
         state.known_documents.insert(self.now, *document.hash());
         // WS-16: duplicates are normal, because Duniter also relays a document back to its sender.

@@ -64,3 +64,18 @@ fn batch_of_silent_peers_does_not_end_the_dial_round() {
     }
     assert_eq!(dials, 6);
 }
+
+#[test]
+fn padded_copy_does_not_suppress_a_peer_document() {
+    let mut node = new_node("cat", config(1));
+    let link = ScriptedPeer::new("2").handshake(&mut node, secs(0), "CONNECT");
+    let genuine: Value = serde_json::from_str(peer_document(1, 1, 1).json()).unwrap();
+    let mut padded = genuine.clone();
+    padded["padding"] = "x".repeat(MAX_PEER_DOCUMENT_LEN).into();
+
+    for (document, expected) in [(padded, 0), (genuine, 1)] {
+        let push = crate::frame::push("PEER", "peer", &document.to_string());
+        node.handle_text(secs(0), link, &push);
+        assert_eq!(node.stored_peers().count(), expected);
+    }
+}
