@@ -10,7 +10,7 @@ use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 use super::options::{heads, start_with_chain};
 use super::*;
 
-/// A peer that pushes arbitrary frames, and responds to no request.
+/// A peer that pushes arbitrary frames, and responds to no request by itself.
 struct Stranger {
     node: Ws2p,
     link: LinkId,
@@ -77,6 +77,24 @@ impl Stranger {
         self.node
             .send_request(Instant::ZERO, self.link, Query::Current);
         self.run_until(|event| matches!(event, Ws2pEvent::Response { .. }));
+    }
+
+    /// Waits for a request, and responds with the body that `respond` returns for its body.
+    fn serve(&mut self, respond: impl FnOnce(&Value) -> Value) {
+        let request = loop {
+            if let Message::Text(text) = self.socket.read().expect("the node sends a request") {
+                let frame: Value = serde_json::from_str(&text).expect("a frame is JSON");
+                if frame["reqId"].is_string() {
+                    break frame;
+                }
+            }
+        };
+
+        let body = respond(&request["body"]);
+        let response = json!({ "resId": request["reqId"], "body": body });
+        self.socket
+            .send(Message::text(response.to_string()))
+            .expect("the link is open");
     }
 
     fn push_block(&mut self, block: &Value) {
@@ -181,4 +199,25 @@ fn chain_of_a_stranger_is_downloaded_only_by_a_node_that_was_told_to_dial_it() {
             .iter()
             .all(|line| !line.contains(&public_key(119)))
     );
+}
+
+#[test]
+fn peer_that_contradicts_its_probes_gets_no_second_search() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = NodeProcess::start(dir.path(), "node", &[]);
+    let tip = extended(&[], 100, 20).pop().unwrap();
+    let mut stranger = Stranger::connect(&node);
+
+    let mut downloads = 0;
+    while downloads < 2 {
+        stranger.serve(|request| match request["params"]["count"].as_u64() {
+            None => tip.clone(),
+            Some(1) => json!([tip]),
+            Some(_) => {
+                downloads += 1;
+                json!([])
+            }
+        });
+    }
+    node.wait_for_diagnostic("it does not store block 1,");
 }

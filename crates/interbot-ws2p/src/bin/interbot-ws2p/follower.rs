@@ -388,7 +388,13 @@ impl Follower {
     /// Sends the next probe of a search or, if one candidate is left, downloads from there.
     fn search(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, search: Search) {
         if search.download.from == search.stored {
-            return self.download(now, node, link, search.download);
+            // A peer that contradicts its probes gets no second search, which would hold up the
+            // downloads from all others.
+            let download = Download {
+                latest_from: search.stored,
+                ..search.download
+            };
+            return self.download(now, node, link, download);
         }
 
         let query = Query::Blocks {
