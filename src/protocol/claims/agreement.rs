@@ -10,11 +10,11 @@ use crate::time::Now;
 use crate::util::token_bucket::Rate;
 
 /// Above this number of online members, this bot included, bids are not answered.
-const MAX_ONLINE: usize = 16;
+const MAX_ONLINE: usize = 32;
 /// How long after its first link a bot may not know yet who is online.
 const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 /// The rate of this bot's agreements. They count towards its limit for posts (P-15), which other
-/// members' bids must not use up.
+/// members' bids must not use up. A task for which [`MAX_ONLINE`] members bid takes up to 31.
 pub(super) const AGREEMENT_RATE: Rate = Rate::new(200, 400);
 /// As in P-15, about each KiB of an agreement costs another token.
 const BIDS_PER_TOKEN: usize = 32;

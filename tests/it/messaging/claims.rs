@@ -13,6 +13,7 @@ use interbot::sim::{BotRef, Latency, PathConfig, Sim};
 use interbot::{Action, Monitor, Output, api};
 
 use super::{MINUTE, SECOND};
+use crate::sim_faults::numbered;
 
 const LEASE: Duration = Duration::from_secs(5);
 const NAMES: [&str; 5] = ["ann", "bob", "cat", "dan", "eve"];
@@ -95,6 +96,41 @@ fn claim_takes_at_most_three_call_round_trips_contested_or_not() {
         let start = sim.now();
         assert_eq!(winners(&bots, "contested", "1").await, 1);
         assert!(sim.now().since(start) <= 3 * round_trip + 3 * round_trip / 2);
+    });
+}
+
+/// Lets all `bots` claim `count` tasks of `group`, one per `interval`. Asserts that each has one
+/// winner, and returns the longest time until all bots knew it.
+async fn contest(sim: &Sim, bots: &[Bot], group: &str, count: u32, interval: Duration) -> Duration {
+    let times = join_all((0..count).map(async |task| {
+        sim.sleep(task * interval).await;
+        let start = sim.now();
+        assert_eq!(winners(bots, group, &task.to_string()).await, 1);
+        sim.now().since(start)
+    }));
+    times.await.into_iter().max().expect("there is a task")
+}
+
+#[test]
+fn tasks_for_which_32_bots_bid_need_no_window_within_the_rate_of_agreements() {
+    const WINDOW: Duration = Duration::from_millis(600);
+    Sim::run(1, async |sim| {
+        sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
+        let bots = numbered::<32>(&sim, false).await;
+        sim.sleep(MINUTE).await;
+
+        let burst = contest(&sim, &bots, "burst", 12, SECOND / 1_000).await;
+        assert!(burst < WINDOW / 2, "{burst:?}");
+        let steady = contest(&sim, &bots, "steady", 18, SECOND / 6).await;
+        assert!(steady < WINDOW / 2, "{steady:?}");
+        let overload = contest(&sim, &bots, "overload", 30, SECOND / 1_000).await;
+        assert!((WINDOW..2 * WINDOW).contains(&overload), "{overload:?}");
+
+        sim.with_network(|net| {
+            for bot in net.bots() {
+                assert_eq!(net.node(bot).stats().broadcast.rate_limited, 0);
+            }
+        });
     });
 }
 

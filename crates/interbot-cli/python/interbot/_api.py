@@ -1170,7 +1170,7 @@ class Api:
         holder releases the claim or its lease lapses, the next one wins.
 
         Winning takes one round trip to the online members. It takes the whole bidding window
-        if more than 16 are online, if one of them does not answer, and in this bot's first 15
+        if more than 32 are online, if one of them does not answer, and in this bot's first 15
         seconds with a link. The window is three round trips of this bot's slowest link, from
         0.6 to 3 seconds. Claimants whose round trip exceeds both their windows can both win.
 

@@ -291,10 +291,10 @@ fn flood_of_bids_gets_a_limited_number_of_answers() {
     assert_eq!(agreements.sum::<usize>(), 400);
 }
 
-/// Returns one of 20 members that has had a link since the start, takes members 1 to `online` for
+/// Returns one of 40 members that has had a link since the start, takes members 1 to `online` for
 /// online, and has bid for task 1 at `ms`.
 fn linked_bidder(online: u8, ms: u64) -> Claims {
-    let mut bot = bot(0, 20);
+    let mut bot = bot(0, 40);
     bot.handle_link_up(now(0), &link(1));
     let online: Vec<BotId> = (1..=online).map(id).collect();
     bot.set_online(|member| online.contains(member));
@@ -322,12 +322,12 @@ fn bidder_wins_when_each_online_member_has_agreed_to_this_bid() {
 }
 
 #[test]
-fn agreements_do_not_count_at_first_above_16_members_or_after_the_window() {
+fn agreements_do_not_count_at_first_above_32_members_or_after_the_window() {
     for (online, bid_ms, delay, wins) in [
-        (15, 15_000, 599, true),
-        (15, 14_999, 10, false),
-        (16, 15_000, 10, false),
-        (15, 15_000, 600, false),
+        (31, 15_000, 599, true),
+        (31, 14_999, 10, false),
+        (32, 15_000, 10, false),
+        (31, 15_000, 600, false),
     ] {
         let mut bot = linked_bidder(online, bid_ms);
         let mut actions =
