@@ -164,6 +164,11 @@ impl Post {
         self.header.index
     }
 
+    /// Returns the id under which Plumtree announces the post.
+    pub(super) fn message_id(&self) -> MessageId {
+        self.signed.message_id()
+    }
+
     /// Returns the topic, or `None` if it is truncated, too long or not UTF-8.
     fn try_topic(&self) -> Option<&str> {
         let len = usize::from(self.header.topic_len);

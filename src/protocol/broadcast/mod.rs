@@ -324,7 +324,7 @@ impl Broadcast {
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
     pub(crate) fn handle_post(&mut self, clocks: Now, link: LinkId, post: Post) -> PostVerdict {
         let now = clocks.instant;
-        let message_id = MessageId::from_signature(post.signature());
+        let message_id = post.message_id();
         let author = post.id().author;
         let verdict = self.sequencer.classify(&post);
 
@@ -387,7 +387,8 @@ impl Broadcast {
             return;
         }
 
-        self.disseminate(now, Some(link), message_id, post.message());
+        self.plumtree
+            .broadcast(now, Some(link), message_id, post.message());
         if self.may_be_repeat(clocks, &post) {
             trace!(?link, %author, "skipping post from before the first start");
             self.sequencer.reorder.skip(now, post);
@@ -632,8 +633,9 @@ impl Broadcast {
         let post = self.sequencer.sign(now.wall, topic, body);
         let id = post.id();
         self.save_at.get_or_insert(now.instant + SAVE_DELAY);
-        let message_id = MessageId::from_signature(post.signature());
-        self.disseminate(now.instant, None, message_id, post.message());
+        let message_id = post.message_id();
+        self.plumtree
+            .broadcast(now.instant, None, message_id, post.message());
         self.outgoing.push(now.instant, post);
         id
     }
@@ -644,11 +646,7 @@ impl Broadcast {
     /// Call this before shutdown, because a stopped bot cannot serve GRAFT requests.
     pub(crate) fn flush_own_posts(&mut self) {
         if !self.links.is_empty() {
-            let ids: Vec<MessageId> = self
-                .outgoing
-                .unsent()
-                .map(|post| MessageId::from_signature(post.signature()))
-                .collect();
+            let ids: Vec<MessageId> = self.outgoing.unsent().map(Post::message_id).collect();
             self.plumtree.push_to_all(&ids);
         }
     }
@@ -726,18 +724,6 @@ impl Broadcast {
         &self.sequencer
     }
 
-    /// Hands a new broadcast message to Plumtree for forwarding. `from` is the link on which the
-    /// message arrived, or `None` if this bot wrote it.
-    fn disseminate(
-        &mut self,
-        now: Instant,
-        from: Option<LinkId>,
-        message_id: MessageId,
-        bytes: &Bytes,
-    ) {
-        self.plumtree.broadcast(now, from, message_id, bytes);
-    }
-
     /// Returns `true` if this bot may have delivered `post` before it lost its stored state, and
     /// the neighbours have merely announced it again (P-7.3).
     fn may_be_repeat(&self, now: Now, post: &Post) -> bool {
@@ -758,9 +744,7 @@ impl Broadcast {
     /// arrive so much later that receivers have stopped waiting for them.
     fn push_pending(&mut self, now: Instant, link: LinkId) {
         let pending = self.outgoing.pending(now);
-        let mut ids: Vec<_> = pending
-            .map(|post| MessageId::from_signature(post.signature()))
-            .collect();
+        let mut ids: Vec<_> = pending.map(Post::message_id).collect();
         ids.reverse();
         self.plumtree.push(link, &ids);
     }
@@ -797,7 +781,9 @@ impl Broadcast {
         let bytes = envelope.message();
         if envelope.is_broadcast() {
             // S-8.1: calls to all members travel like posts.
-            return self.disseminate(now, from, envelope.message_id(), bytes);
+            return self
+                .plumtree
+                .broadcast(now, from, envelope.message_id(), bytes);
         }
 
         let targets = match envelope.recipient() {
