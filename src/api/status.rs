@@ -261,7 +261,7 @@ api_types! {
         pub state: LinkState,
         /// `true` if this bot dialled, and `false` if it accepted the connection.
         pub is_outbound: bool,
-        /// `true` if posts are pushed on this link, and `false` if they are only announced.
+        /// `true` if all posts are pushed on this link, and `false` if only small, single ones are.
         pub is_eager: bool,
         /// The dialled address that has connected, or the first one while connecting. `None` for an
         /// inbound link.

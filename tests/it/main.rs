@@ -42,6 +42,9 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// The time in the posts that tests sign themselves. It is after the start of every test node.
 const POST_TIME: interbot::UnixMillis = interbot::UnixMillis(2_000_000_000_000);
 
+/// A body that is too large for flooding, so that its post follows the broadcast tree (S-11).
+const TREE_BODY: &[u8] = &[b'1'; 1_025];
+
 /// Makes a simulated bot advertise no address, so that it has only the links that a test dials.
 fn unadvertised(options: &mut interbot::Options) {
     options.addresses.clear();

@@ -6,6 +6,7 @@ use interbot::api::{self, Choice, Json, MemberRole, ProposedChange};
 use interbot::prelude::*;
 use interbot::sim::{AddressRoute, Attack, BotRef, Network, Sim};
 
+use crate::TREE_BODY;
 use crate::sim_faults::{numbered, running};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ fn converge(seed: u64, count: usize, attack: Attack) {
     net.heal();
     net.run_for(90 * SECOND);
 
-    net.publish(bots[0], b"0");
+    net.publish(bots[0], TREE_BODY);
     net.run_for(5 * SECOND);
     let root = data(&mut net, bots[0]).root;
     for &bot in &bots {
@@ -76,7 +77,7 @@ fn converge(seed: u64, count: usize, attack: Attack) {
         assert_eq!(data(&mut net, bot).entries, 6, "{context}");
         assert_eq!(data(&mut net, bot).root, root, "{context}");
         let posts = net.delivered_posts(bot);
-        let has_post = posts.iter().any(|post| post.body.as_bytes() == b"0");
+        let has_post = posts.iter().any(|post| post.body.as_bytes() == TREE_BODY);
         assert!(has_post || bot == bots[0], "{context}");
     }
 }
@@ -317,7 +318,7 @@ fn member_that_hides_heads_and_posts_keeps_none_from_the_others() {
     }
     net.run_for(30 * MINUTE);
     for (count, &author) in bots.iter().enumerate() {
-        net.publish(author, b"0");
+        net.publish(author, TREE_BODY);
         net.run_for(SECOND);
         for (index, &bot) in bots.iter().enumerate() {
             let expected = count + usize::from(index > count);

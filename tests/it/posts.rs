@@ -1,5 +1,5 @@
 //! Tests of the delivery guarantees of posts in the simulator: topics, crashes, storage writes,
-//! gaps and slow members.
+//! gaps, flooding and slow members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use interbot::api::{self, ErrorKind, Json};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::PostDelivery;
-use interbot::sim::{BotRef, Latency, Network, PathConfig};
+use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
 
-use crate::unadvertised;
+use crate::{TREE_BODY, unadvertised};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -347,7 +347,7 @@ fn posts_of_many_authors_cross_few_redundant_links() {
     let (mut net, bots) = graph::<16>(15, None);
     let mut round = |posts: usize| {
         for author in bots.iter().cycle().take(posts) {
-            net.publish(*author, b"1");
+            net.publish(*author, TREE_BODY);
             net.run_for(SECOND / 4);
         }
         net.run_for(SECOND);
@@ -362,6 +362,106 @@ fn posts_of_many_authors_cross_few_redundant_links() {
     assert_eq!(posts, 176 * 15);
     // Flooding would cause about six duplicates per delivery.
     assert!(after - before < 160 * 15 / 4, "{before}, {after}");
+}
+
+fn duplicates(net: &Network, bots: &[BotRef]) -> u64 {
+    let stats = bots.iter().map(|bot| net.node(*bot).stats().broadcast);
+    stats.map(|stats| stats.duplicates).sum()
+}
+
+fn eager_links(net: &Network, bot: BotRef) -> usize {
+    net.node(bot).links().filter(|link| link.is_eager).count()
+}
+
+#[test]
+fn single_post_reaches_all_neighbours_in_one_hop_and_leaves_the_tree_alone() {
+    let (mut net, bots) = graph::<5>(18, None);
+    net.set_latency(Duration::from_millis(20));
+    publish(&mut net, bots[0], 1, TREE_BODY.len());
+    assert_eq!(bots.map(|bot| eager_links(&net, bot)), [4, 1, 1, 1, 1]);
+
+    for (number, author) in (0..).zip(bots) {
+        net.publish(author, &[number]);
+        net.run_for(Duration::from_millis(30));
+        for reader in bots.into_iter().filter(|bot| *bot != author) {
+            let latest = net.posts(reader).pop().expect("there are posts");
+            assert_eq!(latest.body(), [number][..]);
+        }
+        net.run_for(SECOND);
+    }
+    assert_eq!(bots.map(|bot| eager_links(&net, bot)), [4, 1, 1, 1, 1]);
+}
+
+#[test]
+fn burst_builds_the_tree_if_all_earlier_posts_were_flooded() {
+    for seed in 0..3 {
+        let (mut net, bots) = graph::<11>(seed, None);
+        publish(&mut net, bots[0], 1, 200);
+        for bot in bots {
+            assert_eq!(eager_links(&net, bot), net.peers(bot).len());
+        }
+
+        publish(&mut net, bots[0], 400, 200);
+        let before = duplicates(&net, &bots);
+        publish(&mut net, bots[1], 400, 200);
+        let during_second = duplicates(&net, &bots) - before;
+
+        // Flooding would cause about four duplicates per delivery.
+        assert!(during_second < 400 * 10 / 4, "seed {seed}: {during_second}");
+        for reader in &bots[2..] {
+            assert_eq!(
+                delivered_and_skipped(&net, *reader),
+                (801, 0),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn author_that_marks_every_post_causes_few_duplicates() {
+    let mut net = Network::new(19);
+    net.enable_fast_mode();
+    let posts_per_second = 200;
+    let attack = |index| (index == 11).then_some(Attack::Flooder { posts_per_second });
+    let mut bots = net.open_fixed_with("test", 12, attack, |_| {});
+    let flooder = bots.pop().expect("there is a flooder");
+    for bot in &bots[1..] {
+        net.dial(*bot, bots[0]);
+    }
+    net.run_for(30 * SECOND);
+
+    net.dial(flooder, bots[0]);
+    net.run_for(20 * SECOND);
+    let (delivered, _) = delivered_and_skipped(&net, bots[1]);
+    assert!(delivered > 3_900, "{delivered} delivered");
+
+    // Flooding would cause about four duplicates per delivery.
+    let duplicates = duplicates(&net, &bots);
+    assert!(duplicates < 4_000 * 11 / 4, "{duplicates}");
+}
+
+#[test]
+fn small_post_does_not_turn_a_large_one_on_slow_links_into_a_gap() {
+    let mut net = Network::new(20);
+    let mut path = PathConfig::default();
+    path.bytes_per_second = Some(8_000);
+    net.set_default_path(path);
+
+    // In a ring, a post of bot 0 leaves the opposite link lazy: that between bots 2 and 3.
+    let bots = net.open_fixed("test", 5, unadvertised);
+    for index in 0..5 {
+        net.dial(bots[index], bots[(index + 1) % 5]);
+    }
+    net.run_for(30 * SECOND);
+    publish(&mut net, bots[0], 1, TREE_BODY.len());
+
+    // A flooded post would cross that link before the large one has been requested on it.
+    net.publish(bots[2], &[7; 60_000]);
+    net.publish(bots[2], b"1");
+    net.run_for(60 * SECOND);
+    let counts = [0, 1, 3, 4].map(|index| delivered_and_skipped(&net, bots[index]));
+    assert_eq!(counts, [(2, 0), (3, 0), (3, 0), (3, 0)]);
 }
 
 /// Saturated links differ in their delay by more than the reorder timeout, so a post can be

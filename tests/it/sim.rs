@@ -156,7 +156,7 @@ fn wall_clock_is_set_on_restart_and_resume() {
 
 /// Publishes one post of bot 0. After that the link is eager, so a post needs no round trip.
 fn make_eager(net: &mut Network, bots: &[BotRef]) {
-    net.publish(bots[0], b"graft");
+    net.publish(bots[0], crate::TREE_BODY);
     net.run_for(5 * SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
 }
@@ -579,7 +579,7 @@ fn run_overlay(adversaries: &[Attack]) -> Network {
         net.restart(bots[9]);
     }
     for index in 0..POSTS {
-        net.publish(bots[index % 9], b"honest");
+        net.publish(bots[index % 9], crate::TREE_BODY);
         net.run_for(2 * SECOND / 5);
     }
     net.run_for(60 * SECOND);
@@ -587,7 +587,7 @@ fn run_overlay(adversaries: &[Attack]) -> Network {
         let posts = net.delivered_posts(*bot);
         let honest = posts
             .iter()
-            .filter(|post| post.body.as_bytes() == b"honest");
+            .filter(|post| post.body.as_bytes() == crate::TREE_BODY);
         let own = (0..POSTS).filter(|post| post % 9 == index).count();
         assert_eq!(honest.count(), POSTS - own, "bot {index}, {adversaries:?}");
     }

@@ -58,11 +58,11 @@ impl Posts {
                     // The subscription still begins with the posts since the start.
                     bot.sleep(MINUTE / 3).await?;
                 }
-                let mut posts = bot.topic::<u32>("count").subscribe();
+                let mut posts = bot.topic::<(u32, String)>("count").subscribe();
                 while let Some(post) = posts.next().await {
                     received
                         .borrow_mut()
-                        .extend(post.map(|post| (bot.id(), post.body)));
+                        .extend(post.map(|post| (bot.id(), post.body.0)));
                 }
                 Ok(())
             }
@@ -72,7 +72,15 @@ impl Posts {
 
     pub(crate) async fn publish(self, bot: Bot) -> Result<(), Error> {
         let number = self.count.replace(self.count.get() + 1);
-        bot.topic("count").publish(&number).await?;
+
+        // Five of seven posts follow the tree. The others are small enough to be flooded.
+        let padding = if number % 7 < 5 {
+            crate::TREE_BODY.len()
+        } else {
+            0
+        };
+        let body = (number, " ".repeat(padding));
+        bot.topic("count").publish(&body).await?;
         self.published.borrow_mut().push((bot.id(), number));
         Ok(())
     }

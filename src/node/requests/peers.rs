@@ -97,7 +97,6 @@ pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
                 (Some(_), Some(_)) => LinkState::Restricted,
             },
             is_outbound: entry.dialled.is_some(),
-            // An eager link carries whole posts, and any other only their ids.
             is_eager: open.is_some() && core.machines().broadcast.is_eager(id),
             address: entry.address().map(Into::into),
             transport: path.map(|path| path.transport.clone()),

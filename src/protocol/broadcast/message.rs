@@ -22,6 +22,12 @@ pub const MAX_POST_BODY: usize = 63 * 1024;
 /// Maximum length of a post's topic in bytes of UTF-8.
 pub const MAX_TOPIC_LEN: usize = 64;
 
+/// Maximum size in bytes of the body of a post that is marked for flooding (P-2).
+pub(super) const MAX_MARKED_BODY: usize = 1024;
+
+/// The bit of the encoded topic length that marks a post for flooding (S-11).
+const FLOOD_MARK: u8 = 1 << 7;
+
 const POST_KIND: SignedKind = SignedKind {
     number: POST,
     domain: b"interbot post 1\0",
@@ -62,18 +68,39 @@ pub struct Post {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct PostHeader {
+pub(super) struct PostHeader {
     id: PostId,
     index: u32,
     time: UnixMillis,
-    topic_len: u8,
+    /// The length of the topic, plus [`FLOOD_MARK`] in a marked post.
+    mark_and_topic_len: u8,
+}
+
+impl PostHeader {
+    /// Creates the header of a post. `topic` must not exceed [`MAX_TOPIC_LEN`] bytes.
+    pub(super) fn new(
+        id: PostId,
+        index: u32,
+        time: UnixMillis,
+        topic: &str,
+        is_marked: bool,
+    ) -> Self {
+        let mark = if is_marked { FLOOD_MARK } else { 0 };
+        let topic_len = u8::try_from(topic.len()).unwrap_or(u8::MAX);
+        Self {
+            id,
+            index,
+            time,
+            mark_and_topic_len: mark | topic_len,
+        }
+    }
 }
 
 struct_codec!(PostHeader {
     id,
     index,
     time,
-    topic_len
+    mark_and_topic_len
 });
 struct_codec!(PostId {
     author,
@@ -82,23 +109,14 @@ struct_codec!(PostId {
 });
 
 impl Post {
-    /// Encodes and signs a post. `topic` must not exceed [`MAX_TOPIC_LEN`] bytes.
+    /// Encodes and signs a post. `header` must have been created for `topic`.
     pub(super) fn new(
-        id: PostId,
-        index: u32,
-        time: UnixMillis,
+        header: PostHeader,
         topic: &str,
         body: &[u8],
         community: &CommunityId,
         signer: &dyn Signer,
     ) -> Self {
-        let topic_len = u8::try_from(topic.len()).unwrap_or(u8::MAX);
-        let header = PostHeader {
-            id,
-            index,
-            time,
-            topic_len,
-        };
         let bytes = [&header.encoded(), topic.as_bytes(), body].concat();
         Self {
             header,
@@ -118,7 +136,13 @@ impl Post {
             header: signed.header(),
             signed,
         };
-        if post.try_topic().is_none() || post.body().len() > MAX_POST_BODY {
+
+        let max_body = if post.is_marked() {
+            MAX_MARKED_BODY
+        } else {
+            MAX_POST_BODY
+        };
+        if post.try_topic().is_none() || post.body().len() > max_body {
             return Err(CborError::OutOfRange);
         }
         Ok(post)
@@ -164,6 +188,11 @@ impl Post {
         self.header.index
     }
 
+    /// Returns `true` if the author has marked the post for flooding (S-11).
+    pub(super) const fn is_marked(&self) -> bool {
+        self.header.mark_and_topic_len & FLOOD_MARK != 0
+    }
+
     /// Returns the id under which Plumtree announces the post.
     pub(super) fn message_id(&self) -> MessageId {
         self.signed.message_id()
@@ -171,7 +200,7 @@ impl Post {
 
     /// Returns the topic, or `None` if it is truncated, too long or not UTF-8.
     fn try_topic(&self) -> Option<&str> {
-        let len = usize::from(self.header.topic_len);
+        let len = usize::from(self.header.mark_and_topic_len & !FLOOD_MARK);
         if len > MAX_TOPIC_LEN {
             return None;
         }

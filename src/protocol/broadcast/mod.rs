@@ -8,19 +8,21 @@
 //! - An [`Envelope`] carries a command message or claims to one member or to all. Delivery is best
 //!   effort.
 //!
-//! [`Plumtree`] disseminates broadcasts. An envelope for one member uses the direct link if there
-//! is one, and otherwise the reverse path of that member's latest HEAD.
+//! [`Plumtree`] disseminates broadcasts, except that claims and small, occasional posts are flooded
+//! on all links. An envelope for one member uses the direct link if there is one, and otherwise the
+//! reverse path of that member's latest HEAD.
 //!
 //! A *HEAD* is a member's signed status report, which is gossiped to all members. An *incarnation*
 //! numbers one run of a bot between two restarts. A *delivery cursor* is the position up to which
 //! an author's posts have been delivered or skipped.
 //!
-//! The entry point is [`Broadcast`]. Rules S-1 to S-10 of the [network
+//! The entry point is [`Broadcast`]. Rules S-1 to S-11 of the [network
 //! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8,
 //! P-15 and P-19 of the [wire protocol](crate::manual::protocol) define posts.
 
 mod cursors;
 mod envelope;
+mod flooding;
 mod message;
 mod outgoing;
 mod persist;
@@ -41,6 +43,7 @@ use bytes::{Bytes, BytesMut};
 
 pub use cursors::DeliveryCursors;
 use envelope::EnvelopeState;
+use flooding::FloodLimits;
 pub use message::{Envelope, EnvelopeSeq, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
 use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
@@ -109,7 +112,8 @@ pub struct BroadcastStats {
     pub posts: u64,
     /// Number of posts from other members that were reported in gaps instead of being delivered.
     pub skipped: u64,
-    /// Number of posts that were dropped because they were duplicates or this bot's own posts.
+    /// Number of posts that were dropped because they were duplicates or this bot's own posts. A
+    /// small, occasional post normally arrives on several links.
     pub duplicates: u64,
     /// Number of posts that were dropped because their author is not a known member.
     pub non_members: u64,
@@ -196,6 +200,7 @@ pub(crate) struct Broadcast {
     /// When this run began, if it began without stored state.
     empty_start: Option<Instant>,
     plumtree: Plumtree,
+    flood_limits: FloodLimits,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
     /// Maximum number of broadcasts that are accepted from one author per [`RATE_WINDOW`]. Each KiB
@@ -269,6 +274,7 @@ impl Broadcast {
                 cursors,
             ),
             plumtree: Plumtree::default(),
+            flood_limits: FloodLimits::new(now.instant),
             envelopes: EnvelopeState::new(crypto, identity, community, limits.broadcast_envelopes),
             author_rates: AuthorRates::default(),
             author_rate_limit: limits.messages,
@@ -387,8 +393,15 @@ impl Broadcast {
             return;
         }
 
-        self.plumtree
-            .broadcast(now, Some(link), message_id, post.message());
+        // A marked post above its author's limit is not dropped, because an honest author's posts
+        // also arrive all at once when a partition heals (S-11.5).
+        if self.flood_limits.try_flood(now, &post) {
+            self.flood(now, Some(link), &post);
+        } else {
+            self.plumtree
+                .broadcast(now, Some(link), message_id, post.message());
+        }
+
         if self.may_be_repeat(clocks, &post) {
             trace!(?link, %author, "skipping post from before the first start");
             self.sequencer.reorder.skip(now, post);
@@ -531,6 +544,7 @@ impl Broadcast {
     /// Replaces the set of members whose posts and envelopes are accepted.
     pub(crate) fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.envelopes.retain_members(&members);
+        self.flood_limits.retain_members(&members);
         self.sequencer.set_members(members);
     }
 
@@ -630,12 +644,17 @@ impl Broadcast {
 
         // H-8: the incarnation increases at run time if the bot detects that it lost its state.
         self.sequencer.raise_incarnation(incarnation);
-        let post = self.sequencer.sign(now.wall, topic, body);
+        let is_marked = self.flood_limits.try_mark(now.instant, body.len());
+        let post = self.sequencer.sign_next(now.wall, topic, body, is_marked);
         let id = post.id();
         self.save_at.get_or_insert(now.instant + SAVE_DELAY);
-        let message_id = post.message_id();
-        self.plumtree
-            .broadcast(now.instant, None, message_id, post.message());
+
+        if is_marked {
+            self.flood(now.instant, None, &post);
+        } else {
+            self.plumtree
+                .broadcast(now.instant, None, post.message_id(), post.message());
+        }
         self.outgoing.push(now.instant, post);
         id
     }
@@ -724,6 +743,23 @@ impl Broadcast {
         &self.sequencer
     }
 
+    /// Floods a new post (S-11.3). `from` is the link on which it arrived, or `None` if this bot
+    /// wrote it.
+    fn flood(&mut self, now: Instant, from: Option<LinkId>, post: &Post) {
+        let targets = self.links_to_flood(from, post.id().author);
+        self.plumtree
+            .flood(now, &targets, post.message_id(), post.message());
+    }
+
+    /// Returns all links except `from` and those to `author`.
+    fn links_to_flood(&self, from: Option<LinkId>, author: BotId) -> Vec<LinkId> {
+        self.links
+            .iter()
+            .filter(|(link, member_link)| Some(**link) != from && member_link.peer != author)
+            .map(|(link, _)| *link)
+            .collect()
+    }
+
     /// Returns `true` if this bot may have delivered `post` before it lost its stored state, and
     /// the neighbours have merely announced it again (P-7.3).
     fn may_be_repeat(&self, now: Now, post: &Post) -> bool {
@@ -780,7 +816,7 @@ impl Broadcast {
     ) {
         let bytes = envelope.message();
         if envelope.is_broadcast() {
-            // S-8.1: calls to all members travel like posts.
+            // S-8.1: calls to all members follow the tree.
             return self
                 .plumtree
                 .broadcast(now, from, envelope.message_id(), bytes);
@@ -790,12 +826,7 @@ impl Broadcast {
             Some(to) => self.links_towards(to, from, envelope.is_retransmission(), via),
             // Claims are flooded, because they must arrive within the bidding window, and the
             // repair of a broken tree can take longer (C-2.2).
-            None => {
-                let is_target = |(link, other): (&LinkId, &MemberLink)| {
-                    (Some(*link) != from && other.peer != envelope.author()).then_some(*link)
-                };
-                self.links.iter().filter_map(is_target).collect()
-            }
+            None => self.links_to_flood(from, envelope.author()),
         };
 
         for link in targets {

@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::cursors::DeliveryCursors;
-use super::message::{Post, PostId};
+use super::message::{Post, PostHeader, PostId};
 use super::reorder::ReorderBuffer;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -95,11 +95,27 @@ impl PostSequencer {
         }
     }
 
-    /// Numbers and signs a post.
+    /// Numbers and signs a post that is not marked for flooding.
     ///
     /// `time` is the wall clock. `topic` must not exceed [`MAX_TOPIC_LEN`](super::MAX_TOPIC_LEN)
     /// bytes.
     pub fn sign(&mut self, time: UnixMillis, topic: &str, body: &[u8]) -> Post {
+        self.sign_next(time, topic, body, false)
+    }
+
+    /// Like [`Self::sign`], but marks the post for flooding (S-11). Receivers reject it if `body`
+    /// exceeds 1 KiB.
+    pub fn sign_marked(&mut self, time: UnixMillis, topic: &str, body: &[u8]) -> Post {
+        self.sign_next(time, topic, body, true)
+    }
+
+    pub(super) fn sign_next(
+        &mut self,
+        time: UnixMillis,
+        topic: &str,
+        body: &[u8],
+        is_marked: bool,
+    ) -> Post {
         let id = PostId {
             author: self.local_id,
             incarnation: self.counter.incarnation,
@@ -107,15 +123,9 @@ impl PostSequencer {
         };
         self.counter.next_seq += 1;
         self.signed = self.signed.saturating_add(1);
-        Post::new(
-            id,
-            self.signed,
-            time,
-            topic,
-            body,
-            &self.community,
-            &*self.signer,
-        )
+
+        let header = PostHeader::new(id, self.signed, time, topic, is_marked);
+        Post::new(header, topic, body, &self.community, &*self.signer)
     }
 
     /// Returns `true` if the post carries a valid signature of its author.

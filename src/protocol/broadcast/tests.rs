@@ -1,11 +1,13 @@
 //! Tests of post validation, ordering and encoding, and of two linked broadcast state machines.
 
+mod flooding;
 mod model;
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::message::MAX_MARKED_BODY;
 use super::*;
 use crate::crypto::RustCrypto;
 use crate::protocol::broadcast::plumtree::ModeVersion;
@@ -195,7 +197,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
             version: ModeVersion(1),
         },
     );
-    broadcast.publish(clocks(1), "", b"bye", 1);
+    broadcast.publish(clocks(1), "", &[7; MAX_MARKED_BODY + 1], 1);
     let forwarded = [(); 3].map(|()| {
         let [forwarded, _] = drain(&mut broadcast, at(1));
         broadcast.flush_own_posts();
@@ -595,13 +597,21 @@ fn post_vectors() -> serde_json::Value {
 
     let community = CommunityId::from_name("test");
     let mut good = Vec::new();
-    for (name, topic, body) in [
-        ("text", "chat", &b"hello"[..]),
-        ("empty topic and body", "", b""),
+    for (name, topic, body, is_marked) in [
+        ("text", "chat", &b"hello"[..], false),
+        ("empty topic and body", "", b"", false),
         (
             "64-byte topic and 300-byte body",
             &"é".repeat(32),
             &[0xff; 300],
+            false,
+        ),
+        ("marked text", "chat", b"hello", true),
+        (
+            "largest marked post",
+            &"é".repeat(32),
+            &[0xff; MAX_MARKED_BODY],
+            true,
         ),
     ] {
         let mut ann = sequencer(1, &[1, 2]);
@@ -609,7 +619,7 @@ fn post_vectors() -> serde_json::Value {
             incarnation: 0x0102_0304_0506_0708,
             next_seq: 300,
         };
-        let post = ann.sign(TIME, topic, body);
+        let post = ann.sign_next(TIME, topic, body, is_marked);
         assert_eq!((post.topic(), &post.body()[..]), (topic, body));
         let signed = post.signed_bytes(&community);
         good.push(json!({
@@ -620,6 +630,7 @@ fn post_vectors() -> serde_json::Value {
             "seq": 300,
             "index": 1,
             "time": TIME.0,
+            "marked": is_marked,
             "topic": topic,
             "body": hex(body),
             "signed": hex(&signed),
@@ -633,6 +644,7 @@ fn post_vectors() -> serde_json::Value {
         change(&mut bytes);
         json!({ "name": name, "reason": reason, "message": hex(&bytes) })
     };
+    let oversized = sequencer(1, &[1]).sign_marked(TIME, "", &[b'x'; MAX_MARKED_BODY + 1]);
     let refused = [
         edit("four items", "bad message", &|b| b[0] = 0x84),
         edit("map instead of array", "bad message", &|b| b[0] = 0xa3),
@@ -656,6 +668,13 @@ fn post_vectors() -> serde_json::Value {
             b.drain(4 + 63..4 + 135);
         }),
         edit("topic is not UTF-8", "bad message", &|b| b[4 + 61] = 0xff),
+        edit("marked topic of 65 bytes", "bad message", &|b| {
+            b[4 + 60] = 0x80 | 65
+        }),
+        edit("marked body of 1,025 bytes", "bad message", &|b| {
+            *b = oversized.message().to_vec()
+        }),
+        edit("mark added", "bad signature", &|b| b[4 + 60] |= 0x80),
         edit("topic altered", "bad signature", &|b| b[4 + 61] ^= 1),
         edit("time altered", "bad signature", &|b| b[4 + 59] ^= 1),
         edit("signature altered", "bad signature", &|b| b[150] ^= 1),

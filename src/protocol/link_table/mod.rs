@@ -44,7 +44,7 @@ pub struct LinkInfo {
     /// When the link opened, or `None` if the handshake is not complete.
     pub open_since: Option<Instant>,
     /// `true` if this is an eager Plumtree link, on which posts are pushed in full. `false` for a
-    /// lazy link, which carries only message ids until a post is requested.
+    /// lazy link, which carries only flooded posts, and the ids of the others.
     pub is_eager: bool,
 }
 

@@ -39,7 +39,8 @@ pub enum Attack {
     /// The simulated adversary equivocates: it signs two different posts under each post id, and
     /// sends each version to half of its peers.
     Equivocator,
-    /// The simulated adversary floods the community by publishing posts continuously.
+    /// The simulated adversary floods the community by publishing posts continuously. It marks all
+    /// of them to be forwarded on every link.
     Flooder {
         /// The number of posts that the flooding adversary publishes per second, rounded up to a
         /// multiple of 10.
@@ -112,6 +113,9 @@ impl Attack {
 
 /// Maximum number of received posts that the simulated adversary keeps for replay attacks.
 const MAX_REPLAY_POSTS: usize = 64;
+/// The time in an adversary's posts. Even a receiver that has just started does not skip a post
+/// from the future (P-7.3).
+const POST_TIME: UnixMillis = UnixMillis(u64::MAX);
 /// Delay before an adversary redials a peer.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -291,8 +295,7 @@ impl Adversary {
     /// Signs the simulated adversary's next post. If `twin` is `true`, the post is numbered by a
     /// duplicate sequence counter, so that a test can create two different posts with the same id.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
-        // Even a receiver that has just started does not skip a post from the future (P-7.3).
-        self.sequencers[usize::from(twin)].sign(UnixMillis(u64::MAX), "", body)
+        self.sequencers[usize::from(twin)].sign(POST_TIME, "", body)
     }
 
     /// Sends `post` on `link`. Returns `false` if the link is not open.
@@ -656,10 +659,10 @@ impl Adversary {
         let links: Vec<LinkId> = self.links().map(|(link, _)| link).collect();
         match self.attack {
             Attack::Flooder { posts_per_second } => {
-                // This runs ten times per second. A flooder does not equivocate, so it signs no
-                // twins (`false`).
+                // This runs ten times per second. A flooder does not equivocate, so it needs only
+                // the first sequencer.
                 for _ in 0..posts_per_second.div_ceil(10) {
-                    let post = self.sign(b"flood", false);
+                    let post = self.sequencers[0].sign_marked(POST_TIME, "", b"flood");
                     for link in &links {
                         self.send(now, *link, &post);
                     }

@@ -27,10 +27,12 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
 /// that they violate is stated only in a comment or concerns the contents of a byte string.
-const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 19] = [
     "topic of 65 bytes",
     "topic beyond the end of the post",
     "topic is not UTF-8",
+    "marked topic of 65 bytes",
+    "marked body of 1,025 bytes",
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",
     "ANNOUNCE with a truncated id",

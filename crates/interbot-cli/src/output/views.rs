@@ -212,7 +212,7 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
             None => "inbound",
         };
         // Posts are broadcast with Plumtree, in which an eager link carries them in full, and a
-        // lazy one only their ids.
+        // lazy one only the flooded ones and the ids of the others.
         let posts = if peer.is_eager { "eager" } else { "lazy" };
         let age = peer.open_ms.map(duration);
         let round_trip = peer.round_trip_ms.map(|rtt| format!("{rtt} ms"));

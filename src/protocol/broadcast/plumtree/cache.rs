@@ -79,6 +79,8 @@ pub(super) struct CacheEntry {
     pub(super) holders: PeerSet,
     /// Empty if the message must not be forwarded, or if only its id was kept to save memory.
     pub(super) bytes: Bytes,
+    /// `true` if this bot has flooded the message, and thus expects duplicates (S-11.4).
+    pub(super) is_flooded: bool,
 }
 
 impl CacheEntry {
@@ -132,8 +134,17 @@ impl MessageCache {
             accepted_at: now,
             holders,
             bytes,
+            is_flooded: false,
         });
         self.evict_at.get_or_insert(now + CACHE_TTL);
+    }
+
+    /// Like [`Self::insert`], for a message that this bot has flooded, so that no peer lacks it.
+    pub(super) fn insert_flooded(&mut self, now: Instant, message_id: MessageId, bytes: Bytes) {
+        self.insert(now, message_id, bytes, PeerSet::ALL);
+        if let Some(entry) = self.entries.back_mut() {
+            entry.is_flooded = true;
+        }
     }
 
     pub(super) fn contains(&self, message_id: MessageId) -> bool {

@@ -13,6 +13,7 @@
 //! - Link modes are versioned, so that both ends agree after concurrent changes (S-4).
 //! - The GRAFT timeout derives from each link's round-trip time (S-3.2).
 //! - Tree optimisation compares arrival times instead of hop counts (S-10).
+//! - A message can be flooded on all links, which leaves the tree as it is (S-11).
 //!
 //! The entry point is [`Plumtree`]. The caller validates and deduplicates messages. The rule
 //! numbers refer to the [specification](crate::manual::network).
@@ -149,7 +150,8 @@ impl Plumtree {
         }
     }
 
-    /// Handles a duplicate broadcast message by pruning the link on which it arrived (S-3.1).
+    /// Handles a duplicate broadcast message by pruning the link on which it arrived (S-3.1),
+    /// unless this bot has flooded the message (S-11.4).
     pub fn handle_duplicate(&mut self, now: Instant, link_id: LinkId, message_id: MessageId) {
         self.advance_time(now);
         let Some(slot) = self.peers.slot_of(link_id) else {
@@ -158,7 +160,10 @@ impl Plumtree {
         // The caller detects duplicates by post id. If the message id is unknown, the author may
         // have signed two different posts with that post id, which does not make this link
         // redundant.
-        if self.cache.contains(message_id) {
+        let Some(entry) = self.cache.get_mut(message_id) else {
+            return;
+        };
+        if !entry.is_flooded {
             self.prune(slot);
         }
     }
@@ -230,6 +235,33 @@ impl Plumtree {
         if let (Some(from), Some(missing)) = (from, missing) {
             self.optimize_tree(from, missing);
         }
+    }
+
+    /// Forwards a new, validated message on `links` whatever their mode, except to peers that have
+    /// announced it (S-11.3). The peers on all other links must have the message.
+    pub(crate) fn flood(
+        &mut self,
+        now: Instant,
+        links: &[LinkId],
+        message_id: MessageId,
+        bytes: &Bytes,
+    ) {
+        self.advance_time(now);
+        let missing = self.missing.remove(message_id, &mut self.peers);
+        let announcers = missing.map(|missing| missing.holders).unwrap_or_default();
+
+        for (slot, peer) in self.peers.iter() {
+            if links.contains(&peer.id) && !announcers.intersects(PeerSet::single(slot)) {
+                self.outbox.push_back(PlumtreeAction::Forward {
+                    link: peer.id,
+                    bytes: bytes.clone(),
+                });
+            }
+        }
+
+        // A peer that links later catches up from the cache (S-1.2).
+        self.cache
+            .insert_flooded(self.now, message_id, bytes.clone());
     }
 
     /// Sends the given cached messages on a link, unless its peer has them.
