@@ -379,11 +379,14 @@ fn post(author: u8, incarnation: u8, seq: u64, len: u16) -> Post {
     );
     // Posts with an odd length are dated before the start of the node.
     let time = UnixMillis(if len.is_multiple_of(2) { u64::MAX } else { 0 });
-    sequencer.sign(
-        time,
-        "fuzz",
-        &vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)],
-    )
+    let body = vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)];
+
+    // Of the posts that may be marked for flooding, those with an odd sequence number are.
+    if body.len() <= 1024 && !seq.is_multiple_of(2) {
+        sequencer.sign_marked(time, "fuzz", &body)
+    } else {
+        sequencer.sign(time, "fuzz", &body)
+    }
 }
 
 impl Harness {
