@@ -13,18 +13,18 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 const USAGE: &str = "usage: cargo run --release -- COMPARISON
 
 comparisons:
-  posts    posts, writes and calls among eleven bots, against gossipsub and NATS; needs nats-server
-  memory   the same without the database, which shows its share
-  delay    the same among five bots, with 20 ms of delay on every link
-  store    bulk write, cold sync and online replica, against iroh-docs
-  restart  time and memory of a restart with a large store; needs 3 GB of disk space";
+  posts     posts against gossipsub and NATS, and claims among twenty bots; needs nats-server
+  services  writes, calls and claims, against NATS
+  memory    both without delay and without the database, which shows its share
+  store     bulk write, cold sync and online replica, against iroh-docs
+  restart   time and memory of a restart with a large store; needs 3 GB of disk space";
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["posts"] => posts::compare(posts::Setting::LOOPBACK),
-        ["memory"] => posts::compare(posts::Setting::MEMORY),
-        ["delay"] => posts::compare(posts::Setting::DELAY),
+        ["posts"] => posts::compare_posts(),
+        ["services"] => posts::compare_services(),
+        ["memory"] => posts::compare_without_database(),
         ["store"] => store::compare()?,
         ["restart"] => restart::measure_all()?,
         [restart::CHILD_ARGUMENT, dir] => restart::child(dir)?,

@@ -11,7 +11,7 @@ use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, SwarmBuilder, noise, tcp, yamux};
 use tokio::sync::mpsc;
 
-use super::delay::delayed_address;
+use super::delay::Wire;
 use super::{Broadcast, Delivery, Setting, wait_until_connected};
 
 type Swarm = libp2p::Swarm<gossipsub::Behaviour>;
@@ -21,17 +21,19 @@ pub(super) struct Gossipsub {
     /// For each node, the queue of the bodies that it is to publish.
     nodes: Vec<mpsc::UnboundedSender<Vec<u8>>>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
+    wire: Wire,
 }
 
 impl Gossipsub {
     /// Starts the nodes, links every pair, and waits until each node's posts reach all others.
     pub(super) async fn start(setting: Setting) -> Self {
+        let wire = Wire::new(setting.delay);
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut nodes = Vec::new();
         let mut addresses = Vec::new();
         for _ in 0..setting.nodes {
             let mut swarm = subscribed_swarm();
-            let address = listen(&mut swarm, setting.delay).await;
+            let address = listen(&mut swarm, &wire).await;
             for &earlier in &addresses {
                 swarm.dial(multiaddr(earlier)).expect("failed to dial");
             }
@@ -42,7 +44,11 @@ impl Gossipsub {
             nodes.push(node);
         }
 
-        let mut gossipsub = Self { nodes, deliveries };
+        let mut gossipsub = Self {
+            nodes,
+            deliveries,
+            wire,
+        };
         wait_until_connected(&mut gossipsub, setting).await;
         gossipsub
     }
@@ -55,6 +61,10 @@ impl Broadcast for Gossipsub {
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
         &mut self.deliveries
+    }
+
+    fn wire(&self) -> &Wire {
+        &self.wire
     }
 }
 
@@ -90,15 +100,16 @@ fn subscribed_swarm() -> Swarm {
     swarm
 }
 
-/// Listens on a free port, and returns an address at which it is reached with a one-way `delay`.
-async fn listen(swarm: &mut Swarm, delay: Duration) -> SocketAddr {
+/// Listens on a free port, and returns an address at which it is reached over `wire`.
+async fn listen(swarm: &mut Swarm, wire: &Wire) -> SocketAddr {
     let any_port = multiaddr((Ipv4Addr::LOCALHOST, 0).into());
     swarm.listen_on(any_port).expect("failed to listen");
     loop {
         if let SwarmEvent::NewListenAddr { mut address, .. } = swarm.select_next_some().await
             && let Some(Protocol::Tcp(port)) = address.pop()
         {
-            return delayed_address((Ipv4Addr::LOCALHOST, port).into(), delay)
+            return wire
+                .address_of((Ipv4Addr::LOCALHOST, port).into())
                 .expect("failed to start a proxy");
         }
     }

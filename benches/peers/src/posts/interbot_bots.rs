@@ -1,7 +1,7 @@
 //! The interbot side of the comparison: the bots of one community, running on the tokio host.
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use interbot::Identity;
 use interbot::prelude::*;
@@ -9,9 +9,9 @@ use interbot_host::{Builder, MemoryStorage};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::delay::delayed_address;
+use super::delay::Wire;
 use super::{
-    Backend, Broadcast, Delivery, READ_PREFIX, Services, Setting, TIMEOUT, temp_dir,
+    Backend, Broadcast, Delivery, READ_PREFIX, Services, Setting, TIMEOUT, micros, temp_dir,
     wait_until_connected,
 };
 
@@ -30,8 +30,8 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).expect("the benchmark's values are ASCII")
 }
 
-/// Returns the builder of a bot that the others reach with the setting's delay.
-fn builder(setting: Setting, dir: &TempDir, name: &str) -> Builder {
+/// Returns the builder of a bot, and the address at which the others reach it over `wire`.
+fn builder(setting: Setting, wire: &Wire, dir: &TempDir, name: &str) -> (Builder, String) {
     let builder = match setting.backend {
         Backend::Redb => Builder::new(dir.path().join(name)),
         Backend::Memory => {
@@ -43,12 +43,13 @@ fn builder(setting: Setting, dir: &TempDir, name: &str) -> Builder {
     let listener = TcpListener::bind("127.0.0.1:0").expect("failed to listen");
     let address = listener
         .local_addr()
-        .and_then(|address| delayed_address(address, setting.delay))
+        .and_then(|address| wire.address_of(address))
         .expect("failed to start a proxy");
-    builder
+    let builder = builder
         .name(name)
         .listener(listener)
-        .advertise(address.to_string())
+        .advertise(address.to_string());
+    (builder, address.to_string())
 }
 
 /// Reports each post that `bot` receives from another member.
@@ -83,20 +84,27 @@ pub(super) struct Interbot {
     /// The founder, the responder, and then the other members.
     bots: Vec<Bot>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
+    wire: Wire,
     _dir: TempDir,
 }
 
 impl Interbot {
     /// Creates the community, admits its members, and waits until their posts reach all others.
     pub(super) async fn start(setting: Setting) -> Self {
+        let wire = Wire::new(setting.delay);
         let dir = temp_dir();
-        let mut bots = vec![start(builder(setting, &dir, "founder").create()).await];
+        let (founder, address) = builder(setting, &wire, &dir, "founder");
+        let mut bots = vec![start(founder.create()).await];
+        let mut addresses = vec![address];
+
         for index in 1..setting.nodes {
             // Learners are admitted by the founder's vote alone.
             let invitation = bots[0].invite().await;
             let invitation = invitation.expect("failed to create an invitation");
-            let mut builder = builder(setting, &dir, &index.to_string())
-                .command(ECHO, async |_, number| Ok(number));
+            let (builder, address) = builder(setting, &wire, &dir, &index.to_string());
+            addresses.push(address);
+
+            let mut builder = builder.command(ECHO, async |_, number| Ok(number));
             if index == 1 {
                 builder = builder.command(SOLE_ECHO, async |_, number| Ok(number));
             }
@@ -113,17 +121,45 @@ impl Interbot {
             setting,
             bots,
             deliveries,
+            wire,
             _dir: dir,
         };
         wait_until_connected(&mut interbot, setting).await;
+        if setting.links_every_pair {
+            interbot.link_every_pair(&addresses).await;
+        }
         interbot
     }
 
-    /// Returns the time that the founder takes to win an uncontested claim of `key`.
-    pub(super) async fn time_claim(&self, key: &str) -> Duration {
+    /// Adds the links that the overlay has not chosen. `addresses` has the order of the bots.
+    async fn link_every_pair(&self, addresses: &[String]) {
+        for (index, bot) in self.bots.iter().enumerate() {
+            for (earlier, address) in self.bots[..index].iter().zip(addresses) {
+                let linked = bot.connect(earlier.id(), address).await;
+                linked.expect("failed to link two bots");
+            }
+        }
+    }
+
+    /// Returns the number of open links in the community.
+    pub(super) async fn links(&self) -> usize {
+        let mut links = 0;
+        for bot in &self.bots {
+            let peers = bot.peers().await.expect("the bot is running");
+            links += peers
+                .iter()
+                .filter(|peer| peer.is_outbound && peer.open_ms.is_some())
+                .count();
+        }
+        links
+    }
+
+    /// Returns the microseconds that the bot with the index `claimant` takes to win an uncontested
+    /// claim of `key`.
+    pub(super) async fn time_claim(&self, claimant: usize, key: &str) -> f64 {
         let started = Instant::now();
-        let outcome = self.bots[0].claim(TOPIC, key, TIMEOUT).await;
-        let elapsed = started.elapsed();
+        let outcome = self.bots[claimant].claim(TOPIC, key, TIMEOUT).await;
+        let elapsed = micros(started);
         let claim = outcome.expect("failed to claim a task").won();
         let done = claim.expect("the task is new").done().await;
         done.expect("failed to complete a claim");
@@ -150,6 +186,10 @@ impl Broadcast for Interbot {
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
         &mut self.deliveries
+    }
+
+    fn wire(&self) -> &Wire {
+        &self.wire
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
+use self::delay::Wire;
 use self::gossipsub::Gossipsub;
 use self::interbot_bots::Interbot;
 use self::nats::Nats;
@@ -18,13 +19,16 @@ use crate::{print_figure, print_ratio};
 
 /// The size in bytes of each post body and key-value store value in the benchmark.
 const BODY_LEN: usize = 200;
-/// The minimum duration of a benchmark round, which keeps each bot below its rate limit of
-/// 5,000 posts in ten seconds.
+/// The minimum duration of a round of writes and calls, which keeps the bots below their rate
+/// limits.
 const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
 /// The number of posts per benchmark round that are sent back to back to measure throughput.
 const BURST: usize = 500;
-/// The number of single posts that each node publishes in each benchmark round.
-const POSTS_PER_NODE: usize = 2;
+/// The number of measured rounds of posts. The computer's speed varies over time, so each round
+/// measures all systems, and ratios are computed within a round.
+const POST_ROUNDS: usize = 5;
+/// The number of measured rounds of writes, calls and claims.
+const SERVICE_ROUNDS: usize = 15;
 /// The number of writes of each kind that are timed in each benchmark round.
 const PUTS: usize = 10;
 /// The start of the keys that the responder reads after its watch has reported them.
@@ -33,6 +37,10 @@ const READ_PREFIX: &str = "read";
 const CALLS: u64 = 10;
 /// The number of uncontested claims that are timed in each benchmark round.
 const CLAIMS: usize = 3;
+/// How long after a bot's first link all its claims take the whole bidding window.
+const DISCOVERY_TIME: Duration = Duration::from_secs(15);
+/// The shortest bidding window, which is the time of a claim without agreements.
+const BIDDING_WINDOW_MICROS: f64 = 600_000.0;
 /// How long the benchmark waits for a post or value to reach a receiver before it panics.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -50,33 +58,50 @@ enum Backend {
 
 /// The conditions of one comparison.
 #[derive(Clone, Copy)]
-pub(crate) struct Setting {
+struct Setting {
+    name: &'static str,
     backend: Backend,
     /// The number of interbot bots, of gossipsub nodes and of NATS clients.
     nodes: usize,
     /// The one-way delay between any two peers, and between each NATS client and its server.
     delay: Duration,
-    /// The number of measured rounds. The computer's speed varies over time, so each round measures
-    /// all three systems, and ratios are computed within a round.
-    rounds: usize,
+    /// `true` if interbot links every pair of bots, as gossipsub always does here. Otherwise its
+    /// overlay chooses the links.
+    links_every_pair: bool,
 }
 
 impl Setting {
-    pub(crate) const LOOPBACK: Self = Self {
+    const LOOPBACK: Self = Self {
+        name: "11_bots_no_delay",
         backend: Backend::Redb,
         nodes: 11,
         delay: Duration::ZERO,
-        rounds: 33,
+        links_every_pair: false,
     };
-    pub(crate) const MEMORY: Self = Self {
+    const MEMORY: Self = Self {
+        name: "11_bots_no_delay_no_database",
         backend: Backend::Memory,
         ..Self::LOOPBACK
     };
-    pub(crate) const DELAY: Self = Self {
-        backend: Backend::Redb,
-        nodes: 5,
+    const ELEVEN: Self = Self {
+        name: "11_bots_overlay",
         delay: Duration::from_millis(20),
-        rounds: 15,
+        ..Self::LOOPBACK
+    };
+    const ELEVEN_MESH: Self = Self {
+        name: "11_bots_every_pair",
+        links_every_pair: true,
+        ..Self::ELEVEN
+    };
+    const FIVE: Self = Self {
+        name: "5_bots",
+        nodes: 5,
+        ..Self::ELEVEN
+    };
+    const TWENTY: Self = Self {
+        name: "20_bots",
+        nodes: 20,
+        ..Self::ELEVEN
     };
 
     /// Returns the number of nodes that receive each post: all but its author.
@@ -96,6 +121,8 @@ trait Broadcast {
     async fn post(&self, author: usize, body: Vec<u8>);
     /// Returns the channel on which the nodes report each post or value that reaches them.
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
+    /// Returns the connections between the nodes.
+    fn wire(&self) -> &Wire;
 }
 
 /// A system that also has a key-value store and remote calls: interbot or NATS. Node 0 writes and
@@ -119,12 +146,16 @@ enum Delivery {
     Value,
 }
 
-/// The times of one system's posts in one round, in microseconds.
-struct PostTimes {
+/// The times of one system's posts in one round, in microseconds, and their traffic.
+struct PostCosts {
     /// The median over all authors of the time until a single post has reached all receivers.
     single: f64,
     /// The elapsed time per post when one author sends many back to back.
     burst: f64,
+    /// The bytes on all connections per single post.
+    single_bytes: f64,
+    /// The bytes on all connections per post of the burst.
+    burst_bytes: f64,
 }
 
 /// The median latencies of one system's services in one round, in microseconds.
@@ -135,12 +166,15 @@ struct ServiceTimes {
     call_any: f64,
 }
 
-struct Round {
-    interbot_posts: PostTimes,
-    gossipsub_posts: PostTimes,
-    nats_posts: PostTimes,
-    interbot_services: ServiceTimes,
-    nats_services: ServiceTimes,
+struct PostRound {
+    interbot: PostCosts,
+    gossipsub: PostCosts,
+    nats: PostCosts,
+}
+
+struct ServiceRound {
+    interbot: ServiceTimes,
+    nats: ServiceTimes,
     /// The median latency of interbot's claims, in microseconds.
     claim: f64,
 }
@@ -187,10 +221,12 @@ async fn wait_until_connected(system: &mut impl Broadcast, setting: Setting) {
 ///
 /// The author must change. interbot has one broadcast tree for all authors, and a single author
 /// would shape that tree into its own shortest paths.
-async fn measure_posts(system: &mut impl Broadcast, setting: Setting, round: usize) -> PostTimes {
+async fn measure_posts(system: &mut impl Broadcast, setting: Setting, round: usize) -> PostCosts {
+    // Discard the traffic of the time in which the system was idle.
+    system.wire().take_bytes();
+
     let mut singles = Vec::new();
-    for post in 0..POSTS_PER_NODE * setting.nodes {
-        let author = post % setting.nodes;
+    for author in 0..setting.nodes {
         let start = Instant::now();
         system.post(author, vec![b'p'; BODY_LEN]).await;
         await_deliveries(system, Delivery::Post, setting.receivers()).await;
@@ -199,6 +235,7 @@ async fn measure_posts(system: &mut impl Broadcast, setting: Setting, round: usi
         // Duplicates and announcements may still be in transit, and would delay the next post.
         setting.settle().await;
     }
+    let single_bytes = system.wire().take_bytes() as f64 / setting.nodes as f64;
 
     let author = round % setting.nodes;
     let start = Instant::now();
@@ -212,9 +249,11 @@ async fn measure_posts(system: &mut impl Broadcast, setting: Setting, round: usi
     // system that is measured next.
     tokio::time::sleep(start.elapsed()).await;
     setting.settle().await;
-    PostTimes {
+    PostCosts {
         single: median(&singles),
         burst,
+        single_bytes,
+        burst_bytes: system.wire().take_bytes() as f64 / BURST as f64,
     }
 }
 
@@ -273,93 +312,158 @@ fn temp_dir() -> TempDir {
     TempDir::new_in("/dev/shm").expect("failed to create a directory in /dev/shm")
 }
 
-async fn run_rounds(setting: Setting) -> Vec<Round> {
-    let mut nats = Nats::start(setting).await;
-    let mut gossipsub = Gossipsub::start(setting).await;
-    let mut interbot = Interbot::start(setting).await;
-    // Every claim of a bot takes the whole window during its first 15 s with a link.
-    tokio::time::sleep(Duration::from_secs(15)).await;
-
-    let mut rounds = Vec::new();
-    let mut interval = tokio::time::interval(MIN_ROUND_DURATION);
-    for round in 0..=setting.rounds {
-        interval.tick().await;
-        let mut claims = Vec::new();
-        for claim in 0..CLAIMS {
-            let elapsed = interbot.time_claim(&format!("{round} {claim}")).await;
-            claims.push(elapsed.as_secs_f64() * 1e6);
-        }
-        rounds.push(Round {
-            claim: median(&claims),
-            nats_posts: measure_posts(&mut nats, setting, round).await,
-            gossipsub_posts: measure_posts(&mut gossipsub, setting, round).await,
-            interbot_posts: measure_posts(&mut interbot, setting, round).await,
-            nats_services: measure_services(&mut nats, setting, round).await,
-            interbot_services: measure_services(&mut interbot, setting, round).await,
-        });
+/// Compares posts in four settings, and times claims among twenty bots.
+pub(crate) fn compare_posts() {
+    for setting in [
+        Setting::FIVE,
+        Setting::ELEVEN_MESH,
+        Setting::ELEVEN,
+        Setting::LOOPBACK,
+    ] {
+        run(setting, run_posts);
     }
-    interbot.stop().await;
-
-    // Discard the warm-up round.
-    rounds.split_off(1)
+    run(Setting::TWENTY, run_claims);
 }
 
-/// Runs the comparison and prints its results.
-pub(crate) fn compare(setting: Setting) {
+/// Compares writes, calls and claims, with and without delay.
+pub(crate) fn compare_services() {
+    run(Setting::FIVE, run_services);
+    run(Setting::LOOPBACK, run_services);
+}
+
+/// Repeats the comparisons that have no delay, with the bots' state in memory.
+pub(crate) fn compare_without_database() {
+    run(Setting::MEMORY, run_posts);
+    run(Setting::MEMORY, run_services);
+}
+
+/// Runs `benchmark` on a runtime of its own, so that none of its tasks disturbs the next.
+fn run<F: Future<Output = ()> + Send + 'static>(setting: Setting, benchmark: fn(Setting) -> F) {
+    println!("setting {}", setting.name);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
     let runtime = runtime.expect("failed to start the tokio runtime");
+
     // Run in a task, like a real bot. `block_on` runs on a separate thread, which every delivery
     // would have to wake.
-    let rounds = runtime
-        .block_on(runtime.spawn(run_rounds(setting)))
+    runtime
+        .block_on(runtime.spawn(benchmark(setting)))
         .expect("the benchmark task panicked");
-
-    report_posts(&rounds, "post", |times| times.single);
-    report_posts(&rounds, "burst_post", |times| times.burst);
-    report_services(&rounds, "put_to_watch", |times| times.put_to_watch);
-    report_services(&rounds, "put_to_get", |times| times.put_to_get);
-    report_services(&rounds, "call", |times| times.call);
-    report_services(&rounds, "call_any", |times| times.call_any);
-
-    let claim_vs_call = |round: &Round| round.claim / round.interbot_services.call;
-    print_figure("claim_us", median_of(&rounds, |round| round.claim));
-    print_ratio("claim_vs_call", median_of(&rounds, claim_vs_call));
 }
 
-fn report_posts(rounds: &[Round], name: &str, metric: fn(&PostTimes) -> f64) {
-    let interbot = |round: &Round| metric(&round.interbot_posts);
-    let gossipsub = |round: &Round| metric(&round.gossipsub_posts);
-    let nats = |round: &Round| metric(&round.nats_posts);
+async fn run_posts(setting: Setting) {
+    let (mut nats, mut gossipsub, mut interbot) = tokio::join!(
+        Nats::start(setting),
+        Gossipsub::start(setting),
+        Interbot::start(setting)
+    );
+
+    let mut rounds = Vec::new();
+    for round in 0..=POST_ROUNDS {
+        rounds.push(PostRound {
+            nats: measure_posts(&mut nats, setting, round).await,
+            gossipsub: measure_posts(&mut gossipsub, setting, round).await,
+            interbot: measure_posts(&mut interbot, setting, round).await,
+        });
+    }
+    print_figure("links", interbot.links().await as f64);
+    interbot.stop().await;
+
+    // The burst of the first round builds interbot's tree, and is reported separately.
+    let (first, rounds) = rounds.split_at(1);
+    report_posts(rounds, "post", "us", |costs| costs.single);
+    report_posts(rounds, "burst_post", "us", |costs| costs.burst);
+    report_posts(first, "first_burst_post", "us", |costs| costs.burst);
+    if !setting.delay.is_zero() {
+        report_posts(rounds, "post_traffic", "bytes", |costs| costs.single_bytes);
+        report_posts(rounds, "burst_traffic", "bytes", |costs| costs.burst_bytes);
+        report_posts(first, "first_burst_traffic", "bytes", |costs| {
+            costs.burst_bytes
+        });
+    }
+}
+
+async fn run_claims(setting: Setting) {
+    let interbot = Interbot::start(setting).await;
+    tokio::time::sleep(DISCOVERY_TIME).await;
+
+    let mut claims = Vec::new();
+    for claimant in 0..setting.nodes {
+        claims.push(interbot.time_claim(claimant, &claimant.to_string()).await);
+    }
+    print_figure("links", interbot.links().await as f64);
+    interbot.stop().await;
+
+    print_figure("claim_us", median(&claims));
+    print_ratio("claim_vs_window", median(&claims) / BIDDING_WINDOW_MICROS);
+}
+
+async fn run_services(setting: Setting) {
+    let (mut nats, mut interbot) = tokio::join!(Nats::start(setting), Interbot::start(setting));
+    tokio::time::sleep(DISCOVERY_TIME).await;
+
+    let mut rounds = Vec::new();
+    let mut interval = tokio::time::interval(MIN_ROUND_DURATION);
+    for round in 0..=SERVICE_ROUNDS {
+        interval.tick().await;
+        let mut claims = Vec::new();
+        for claim in 0..CLAIMS {
+            claims.push(interbot.time_claim(0, &format!("{round} {claim}")).await);
+        }
+        rounds.push(ServiceRound {
+            claim: median(&claims),
+            nats: measure_services(&mut nats, setting, round).await,
+            interbot: measure_services(&mut interbot, setting, round).await,
+        });
+    }
+    interbot.stop().await;
+
+    // Discard the warm-up round.
+    let rounds = &rounds[1..];
+    report_services(rounds, "put_to_watch", |times| times.put_to_watch);
+    report_services(rounds, "put_to_get", |times| times.put_to_get);
+    report_services(rounds, "call", |times| times.call);
+    report_services(rounds, "call_any", |times| times.call_any);
+
+    let claim_vs_call = |round: &ServiceRound| round.claim / round.interbot.call;
+    print_figure("claim_us", median_of(rounds, |round| round.claim));
+    print_ratio("claim_vs_call", median_of(rounds, claim_vs_call));
+}
+
+fn report_posts(rounds: &[PostRound], name: &str, unit: &str, metric: fn(&PostCosts) -> f64) {
+    let interbot = |round: &PostRound| metric(&round.interbot);
+    let gossipsub = |round: &PostRound| metric(&round.gossipsub);
+    let nats = |round: &PostRound| metric(&round.nats);
+    print_figure(&format!("{name}_{unit}"), median_of(rounds, interbot));
+    report_baseline(rounds, name, unit, "gossipsub", interbot, gossipsub);
+    report_baseline(rounds, name, unit, "nats", interbot, nats);
+}
+
+fn report_services(rounds: &[ServiceRound], name: &str, metric: fn(&ServiceTimes) -> f64) {
+    let interbot = |round: &ServiceRound| metric(&round.interbot);
+    let nats = |round: &ServiceRound| metric(&round.nats);
     print_figure(&format!("{name}_us"), median_of(rounds, interbot));
-    report_baseline(rounds, name, "gossipsub", interbot, gossipsub);
-    report_baseline(rounds, name, "nats", interbot, nats);
+    report_baseline(rounds, name, "us", "nats", interbot, nats);
 }
 
-fn report_services(rounds: &[Round], name: &str, metric: fn(&ServiceTimes) -> f64) {
-    let interbot = |round: &Round| metric(&round.interbot_services);
-    let nats = |round: &Round| metric(&round.nats_services);
-    print_figure(&format!("{name}_us"), median_of(rounds, interbot));
-    report_baseline(rounds, name, "nats", interbot, nats);
-}
-
-/// Prints the medians over all rounds of a baseline's time, and of interbot's ratio to it.
-fn report_baseline(
-    rounds: &[Round],
+/// Prints the medians over all rounds of a baseline's figure, and of interbot's ratio to it.
+fn report_baseline<R>(
+    rounds: &[R],
     name: &str,
+    unit: &str,
     baseline_name: &str,
-    interbot: impl Fn(&Round) -> f64,
-    baseline: impl Fn(&Round) -> f64,
+    interbot: impl Fn(&R) -> f64,
+    baseline: impl Fn(&R) -> f64,
 ) {
-    let time = median_of(rounds, &baseline);
+    let figure = median_of(rounds, &baseline);
     let ratio = median_of(rounds, |round| interbot(round) / baseline(round));
-    print_figure(&format!("{name}_{baseline_name}_us"), time);
+    print_figure(&format!("{name}_{baseline_name}_{unit}"), figure);
     print_ratio(&format!("{name}_vs_{baseline_name}"), ratio);
 }
 
-fn median_of(rounds: &[Round], metric: impl Fn(&Round) -> f64) -> f64 {
+fn median_of<R>(rounds: &[R], metric: impl Fn(&R) -> f64) -> f64 {
     let values: Vec<f64> = rounds.iter().map(metric).collect();
     median(&values)
 }

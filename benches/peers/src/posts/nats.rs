@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::delay::delayed_address;
+use super::delay::Wire;
 use super::{Broadcast, Delivery, READ_PREFIX, Services, Setting, temp_dir, wait_until_connected};
 
 /// The name of the file with the server's self-signed certificate.
@@ -24,6 +24,7 @@ pub(super) struct Nats {
     /// The first client's handle to the key-value store.
     facts: kv::Store,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
+    wire: Wire,
     _server: Server,
     _dir: TempDir,
 }
@@ -40,8 +41,8 @@ impl Drop for Server {
 
 impl Server {
     /// Starts a server whose files are in `dir`. Returns it with the port at which it is reached
-    /// with a one-way `delay`.
-    fn start(dir: &Path, delay: Duration) -> (Self, u16) {
+    /// over `wire`.
+    fn start(dir: &Path, wire: &Wire) -> (Self, u16) {
         let write = |name: &str, contents: String| {
             let path = dir.join(name);
             std::fs::write(&path, contents).expect("failed to write to the temporary directory");
@@ -71,7 +72,7 @@ impl Server {
             .spawn()
             .expect("failed to start nats-server; is it installed?");
         let server = Self(child);
-        let delayed = delayed_address(address, delay).expect("failed to start a proxy");
+        let delayed = wire.address_of(address).expect("failed to start a proxy");
         (server, delayed.port())
     }
 }
@@ -163,8 +164,9 @@ async fn report_posts(client: &Client, deliveries: mpsc::UnboundedSender<Deliver
 impl Nats {
     /// Starts a NATS server and connects the benchmark's clients to it.
     pub(super) async fn start(setting: Setting) -> Self {
+        let wire = Wire::new(setting.delay);
         let dir = temp_dir();
-        let (server, port) = Server::start(dir.path(), setting.delay);
+        let (server, port) = Server::start(dir.path(), &wire);
 
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut clients = Vec::new();
@@ -182,6 +184,7 @@ impl Nats {
             facts: open_bucket(&clients[0]).await,
             clients,
             deliveries,
+            wire,
             _server: server,
             _dir: dir,
         };
@@ -200,6 +203,10 @@ impl Broadcast for Nats {
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
         &mut self.deliveries
+    }
+
+    fn wire(&self) -> &Wire {
+        &self.wire
     }
 }
 
