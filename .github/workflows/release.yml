@@ -85,7 +85,7 @@ jobs:
           POLYGLOT_BOT_PROGRAM: target/${{ matrix.target }}/release/examples/polyglot_bot${{ runner.os == 'Windows' && '.exe' || '' }}
         run: |
           cargo build --locked --release --target "$TARGET" -p interbot-cli --example polyglot_bot
-          python -m pytest tests/system/packages
+          python -m pytest tests/system/packages -m 'release or not release'
       - name: Run the program in an emulator, with a native bot
         if: matrix.emulator
         env:

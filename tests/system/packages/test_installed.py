@@ -84,6 +84,17 @@ def test_package_provides_the_command(installation, package):
     installation.print_version(package)
 
 
+@pytest.mark.release
+def test_packaged_program_can_run_a_relay(installation, testbed):
+    code = """import asyncio, interbot
+async def main():
+    async with interbot.open("state", name="ann", listen="127.0.0.1:0", serve_relay="127.0.0.1:0"):
+        pass
+asyncio.run(main())
+"""
+    assert installation.start(testbed, "py", code).wait(TIMEOUT) == 0
+
+
 @pytest.mark.parametrize("group", ["limnoria.plugins", "sopel.plugins"])
 def test_wheel_has_the_module_of_its_entry_point(installation, testbed, group):
     code = f"""import importlib.metadata, importlib.util
