@@ -69,6 +69,7 @@ jobs:
           echo "CC_${TARGET//-/_}=arm-linux-musleabihf-gcc" >>"$GITHUB_ENV"
           echo CARGO_TARGET_ARMV7_UNKNOWN_LINUX_MUSLEABIHF_LINKER=arm-linux-gnueabihf-gcc >>"$GITHUB_ENV"
       - run: pip install -r crates/interbot-cli/python/requirements-dev.txt -r tests/system/requirements.txt
+      - run: cargo install --locked cargo-about@0.9.3 --features cli
       - name: Point the packages' relative links at the repository
         run: |
           for package in crates/interbot-cli/{python,npm}; do

@@ -61,15 +61,20 @@ class Installation:
 
 
 @pytest.fixture(scope="module")
-def installation(tmp_path_factory, build_lock):
-    require("node", "npm")
+def packages(tmp_path_factory, build_lock):
     if "INTERBOT_PACKAGES" in os.environ:
-        packages = ROOT / os.environ["INTERBOT_PACKAGES"]
-    else:
-        require("maturin")
-        packages = tmp_path_factory.mktemp("packages")
-        with build_lock:
-            subprocess.run(["bash", ".ci/package", "--dev", packages], cwd=ROOT, check=True)
+        return ROOT / os.environ["INTERBOT_PACKAGES"]
+
+    require("maturin", "node", "npm")
+    directory = tmp_path_factory.mktemp("packages")
+    with build_lock:
+        subprocess.run(["bash", ".ci/package", "--dev", directory], cwd=ROOT, check=True)
+    return directory
+
+
+@pytest.fixture(scope="module")
+def installation(tmp_path_factory, packages):
+    require("node", "npm")
     return Installation(tmp_path_factory.mktemp("project"), packages)
 
 
@@ -93,6 +98,21 @@ async def main():
 asyncio.run(main())
 """
     assert installation.start(testbed, "py", code).wait(TIMEOUT) == 0
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("pattern", ["wheels/*.whl", "npm/interbot-[a-z]*.tgz", "archives/*.gz"])
+def test_package_with_the_program_has_the_notices_of_dependencies(packages, pattern, tmp_path):
+    [package] = packages.glob(pattern)
+    shutil.unpack_archive(package, tmp_path, "zip" if package.suffix == ".whl" else "gztar")
+    [path] = tmp_path.rglob("LICENSE-THIRD-PARTY")
+    notices = path.read_text(encoding="utf-8")
+
+    assert "Redistributions in binary form" in notices
+    # If cargo-about does not recognise a crate's file, it uses a standard text that names nobody.
+    # These hold the copyrights in the dalek crates, ring and iroh.
+    for holder in "isis agora lovecruft", "Brian Smith", "Tailscale Inc":
+        assert holder in notices
 
 
 @pytest.mark.parametrize("group", ["limnoria.plugins", "sopel.plugins"])

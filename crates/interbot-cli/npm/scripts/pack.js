@@ -1,5 +1,5 @@
 // Packs the built main package, and the package with the program for one platform:
-//   node scripts/pack.js RUST_TARGET BINARY OUTPUT_DIRECTORY
+//   node scripts/pack.js RUST_TARGET OUTPUT_DIRECTORY BINARY LICENSE_FILE...
 // It modifies package.json, so run it in a copy of this directory.
 //
 // The platform packages are optional dependencies, of which npm installs only the one that matches.
@@ -18,7 +18,7 @@ const PLATFORMS = [
 ];
 const packageName = ({ os, cpu }) => `interbot-${os}-${cpu}`;
 
-const [target, binary, output] = process.argv.slice(2);
+const [target, output, ...files] = process.argv.slice(2);
 const platform = PLATFORMS.find((platform) => target.startsWith(platform.target));
 if (!platform) throw new Error(`there is no npm package for ${target}`);
 
@@ -39,7 +39,7 @@ pack(".", { ...main, repository, optionalDependencies });
 
 const name = packageName(platform);
 fs.mkdirSync(name);
-for (const file of [binary, "LICENSE-APACHE", "LICENSE-MIT"]) {
+for (const file of files) {
   fs.copyFileSync(file, join(name, basename(file)));
 }
 pack(name, {
