@@ -32,6 +32,8 @@ runs:
         STEPS: ${{ inputs.steps }}
       run: |
         read -ra steps <<<"$STEPS"
+        # In a user namespace, root cannot otherwise enter the runner's home, which has the checkout.
+        chmod o+x "$HOME"
         sudo git config --system safe.directory "$PWD"
         sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/install "${steps[@]}"
         sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash ".ci/$SCRIPT" "${steps[@]}" | tee "$RUNNER_TEMP/output"
