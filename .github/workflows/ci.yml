@@ -40,12 +40,13 @@ jobs:
   builds:
     name: ${{ matrix.steps }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        # The steps of .ci/long that are slow only because they compile the library again.
-        steps: [workspace, smoke, cross corpora, msrv]
+        # The steps of .ci/long that are slow only because they compile the library again, and the
+        # only one that runs the plugins.
+        steps: [workspace, smoke, cross corpora, msrv, integrations]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/steps

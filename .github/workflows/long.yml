@@ -26,7 +26,6 @@ jobs:
           - verifpal
           - guide duniter
           - nat
-          - integrations
           - chaos
           - windows arm
           - peers
