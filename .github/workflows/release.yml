@@ -30,7 +30,10 @@ jobs:
   package:
     name: Package for ${{ matrix.target }}
     runs-on: ${{ matrix.os }}
+    # If macOS or Windows fails, the release goes ahead without that platform's packages.
+    continue-on-error: ${{ !contains(matrix.target, '-linux-') }}
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { os: ubuntu-24.04, target: x86_64-unknown-linux-musl }
