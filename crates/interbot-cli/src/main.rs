@@ -43,14 +43,24 @@ use tracing_subscriber::EnvFilter;
 use crate::cli::Cli;
 use crate::error::{Context, Result};
 
+/// What is logged without `RUST_LOG`. iroh's sockets report errors even during an ordinary restart,
+/// and the plugins would pass those on to the bot's owner.
+const DEFAULT_LOG_FILTER: &str = "error,iroh::socket=off";
+
 fn main() -> ExitCode {
     let cli = Cli::from_arguments();
     let output = cli.output();
+
+    let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
+        Ok(directives) if !directives.is_empty() => EnvFilter::new(directives),
+        _ => EnvFilter::new(DEFAULT_LOG_FILTER),
+    };
     tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::from_default_env())
+        .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(std::io::stderr)
         .init();
+
     match execute(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -78,4 +88,20 @@ fn execute(cli: Cli) -> Result<()> {
     // A blocked read of standard input must not delay the exit.
     runtime.shutdown_background();
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::filter::{LevelFilter, Targets};
+
+    #[test]
+    fn default_log_filter_hides_only_the_errors_of_iroh_sockets() {
+        let filter: Targets = super::DEFAULT_LOG_FILTER.parse().unwrap();
+        let error = LevelFilter::ERROR.into_level().unwrap();
+
+        assert!(!filter.would_enable("iroh::socket", &error));
+        assert!(!filter.would_enable("iroh::socket::transports::relay", &error));
+        assert!(filter.would_enable("iroh::endpoint", &error));
+        assert!(filter.would_enable("interbot_iroh", &error));
+    }
 }
