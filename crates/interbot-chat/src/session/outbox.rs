@@ -167,7 +167,7 @@ impl State {
     /// there hold up the bot's other lines. So output waits here, except that for the owners.
     fn may_send(&self, priority: Priority) -> bool {
         let is_for_owners = matches!(priority, Priority::OwnerAnswer | Priority::Notice);
-        is_for_owners || !self.delivery.has_queued(Source::Session)
+        is_for_owners || !self.delivery.has_queued_session_line()
     }
 
     fn pop(&mut self, priority: Priority) -> Option<Event> {
