@@ -45,7 +45,10 @@ json_types! {
 /// Returns the key and value under which an exported factoid is stored.
 pub(crate) fn exported_entry(stored_key: &str, value: &Json) -> Result<(String, Json), Error> {
     let fact: Fact = value.decode().map_err(|_| {
-        invalid("the value is not an exported factoid; `interbot import-facts` reads plain texts")
+        invalid(
+            "the value is not an exported factoid; for plain texts, use `learn` in chat or \
+             `interbot import-facts`",
+        )
     })?;
     let (key, fact) = fact.sanitised()?;
     let (scope, stored_key) = KeyScope::split(stored_key);
