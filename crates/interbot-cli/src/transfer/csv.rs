@@ -59,6 +59,13 @@ pub(super) fn read(text: &str) -> Result<Vec<Row>> {
     check_quotes(text)?;
 
     let mut reader = csv::Reader::from_reader(text.as_bytes());
+    let header = reader.headers().map_err(invalid)?;
+    if !header.is_empty() && !header.iter().any(|name| name == "key") {
+        return Err(invalid(
+            "line 1: expected the columns `key` and `value`, in lower case and separated by commas",
+        ));
+    }
+
     reader
         .deserialize()
         .map(|row| {
@@ -175,4 +182,16 @@ fn has_formula(text: &str) -> bool {
         cell.trim_start_matches(|character: char| character.is_whitespace() || character == '"')
             .starts_with(FORMULA_STARTS)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_of_another_dialect_is_reported_as_such() {
+        for text in ["key;value\ntea;hot\n", "Key,Value\ntea,hot\n"] {
+            assert!(read(text).is_err_and(|error| error.message.starts_with("line 1: expected")));
+        }
+    }
 }
