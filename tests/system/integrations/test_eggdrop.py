@@ -161,7 +161,7 @@ def test_answer_overtakes_a_long_help_text(testbed):
     asked_at = time.monotonic()
     answer = ann.expect(ann.say(CHANNEL, "!ping"), "pong")
     print(f"figure: an answer behind 25 lines of help: {answer.time - asked_at:.1f} s")
-    assert not joe.find(contains="help 20")
+    assert not joe.find(contains="help 6")
 
 
 def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
