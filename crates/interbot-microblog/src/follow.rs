@@ -125,7 +125,7 @@ impl Microblog {
 
     /// Shortens the backoff of a followed peer that has just sent `Hello`, and so is back online.
     ///
-    /// Until its key is known, a forged `Hello` can cause a lookup every `MIN_RETRY_DELAY`.
+    /// A forged or replayed `Hello` can cause one lookup every `MIN_RETRY_DELAY`.
     pub(super) fn retry_followed_soon(&mut self, name: &[u8]) {
         let mut followed = self.followed.iter_mut();
         if let Some((_, followed)) = followed.find(|(peer, _)| peer.as_str().as_bytes() == name)

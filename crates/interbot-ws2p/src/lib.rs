@@ -3,9 +3,10 @@
 //! [`Ws2p`] is the state machine of one node. It authenticates peers, manages links, verifies and
 //! floods documents, gossips HEADs (signed chain tips), and matches requests with responses. It
 //! supports version 1, which Duniter 1.8 uses, and, experimentally, the draft version 2. The
-//! [specification](spec) defines the rules that comments cite as WS-1 to WS-37.
+//! [specification](spec) defines the rules that comments cite as WS-1 to WS-39.
 //!
-//! The state machine stores no blocks and has no persistent state.
+//! The state machine stores no blocks. To remember peers across restarts, save
+//! [`Ws2p::stored_peers`], and restore each with [`Ws2p::add_stored_peer`].
 //!
 //! # Responsibilities of the host
 //!

@@ -52,11 +52,11 @@ pub struct V2Config {
     /// Whether to ask peers to push only chain tip announcements, and no blocks, transactions or
     /// other documents. Defaults to `false`.
     pub is_low_bandwidth: bool,
-    /// Whether to dial without the PKSTL encryption layer, as the Dunitrust implementation
-    /// requires. Defaults to `false`.
+    /// Whether to dial without PKSTL, as Dunitrust requires. Defaults to `false`.
+    ///
+    /// PKSTL repeats its nonce, so a link is not confidential either way.
     pub dial_plaintext: bool,
-    /// Whether to accept plaintext links, which omit the PKSTL encryption layer. Defaults to
-    /// `false`.
+    /// Whether to accept plaintext links, which omit PKSTL. Defaults to `false`.
     ///
     /// On such a link, an on-path attacker can relay the handshake and impersonate the peer.
     pub accept_plaintext: bool,

@@ -39,7 +39,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     pub(crate) dial: Vec<String>,
     /// Dial the peers in this file, which has one signed JSON peer document per line, and save the
-    /// known peers to it. It is created if it does not exist. Their blocks are accepted only if
+    /// known peers to it. A missing file counts as empty. The peers' blocks are accepted only if
     /// a member has issued them.
     #[arg(long, value_name = "FILE")]
     pub(crate) peers: Option<PathBuf>,
