@@ -4,7 +4,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Agreement, ClaimAction, ClaimMessage, Claims, TaskState};
+use super::contest::rank;
+use super::{Agreement, Announcement, ClaimAction, ClaimMessage, Claims, TaskState};
 use crate::identity::BotId;
 use crate::time::Now;
 use crate::util::token_bucket::Rate;
@@ -14,7 +15,7 @@ const MAX_ONLINE: usize = 32;
 /// How long after its first link a bot may not know yet who is online.
 const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 /// The rate of this bot's agreements. They count towards its limit for posts (P-15), which other
-/// members' bids must not use up. A task for which [`MAX_ONLINE`] members bid takes up to 31.
+/// members' bids must not use up.
 pub(super) const AGREEMENT_RATE: Rate = Rate::new(200, 400);
 /// As in P-15, about each KiB of an agreement costs another token.
 const BIDS_PER_TOKEN: usize = 32;
@@ -54,8 +55,15 @@ impl Claims {
             let mut known = self.table.get(now, task);
             !self.is_competing(task) && known.all(|(_, claim)| claim.state == TaskState::Bid)
         };
+        // The author of a beaten bid will withdraw it. Agreeing to those too would take a number of
+        // envelopes that is quadratic in the bidders (C-10.2).
+        let is_best = |bid: &Announcement| {
+            let own_rank = rank(bid.task, bidder, bid.bid_at);
+            let mut known = self.table.get(now, bid.task);
+            known.all(|(author, other)| own_rank <= rank(bid.task, author, other.bid_at))
+        };
         let bids: Vec<_> = (message.0.iter())
-            .filter(|bid| bid.state == TaskState::Bid && is_free(bid.task))
+            .filter(|bid| bid.state == TaskState::Bid && is_free(bid.task) && is_best(bid))
             .map(|bid| (bid.task, bid.bid_at))
             .collect();
 

@@ -53,7 +53,7 @@ enum ContestPhase {
 /// Returns the rank of a bid. The lowest rank wins (C-4.2).
 ///
 /// The hash spreads simultaneous bids evenly over the members.
-fn rank(task: TaskId, author: BotId, bid_at: UnixMillis) -> (UnixMillis, [u8; 32]) {
+pub(super) fn rank(task: TaskId, author: BotId, bid_at: UnixMillis) -> (UnixMillis, [u8; 32]) {
     (bid_at, sha256(&[&task.0, author.as_bytes()]))
 }
 

@@ -119,12 +119,10 @@ fn tasks_for_which_32_bots_bid_need_no_window_within_the_rate_of_agreements() {
         let bots = numbered::<32>(&sim, false).await;
         sim.sleep(MINUTE).await;
 
-        let burst = contest(&sim, &bots, "burst", 12, SECOND / 1_000).await;
+        let burst = contest(&sim, &bots, "burst", 30, SECOND / 1_000).await;
         assert!(burst < WINDOW / 2, "{burst:?}");
         let steady = contest(&sim, &bots, "steady", 18, SECOND / 6).await;
         assert!(steady < WINDOW / 2, "{steady:?}");
-        let overload = contest(&sim, &bots, "overload", 30, SECOND / 1_000).await;
-        assert!((WINDOW..2 * WINDOW).contains(&overload), "{overload:?}");
 
         sim.with_network(|net| {
             for bot in net.bots() {

@@ -359,10 +359,15 @@ fn bidder_also_waits_for_a_rival_that_it_takes_for_offline() {
 }
 
 #[test]
-fn bystander_agrees_unless_it_knows_that_the_task_is_held_or_done() {
-    for (state, expected) in [(Bid, vec![agreed(10)]), (Held, vec![]), (Done, vec![])] {
+fn bystander_agrees_unless_it_knows_a_better_bid_or_that_the_task_is_held_or_done() {
+    for (state, bid_ms, expected) in [
+        (Bid, 20, vec![agreed(10)]),
+        (Bid, 0, vec![]),
+        (Held, 20, vec![]),
+        (Done, 20, vec![]),
+    ] {
         let mut bot = bot(0, 3);
-        bot.handle_message(now(0), id(2), &message(state, 1_200, 0));
+        bot.handle_message(now(0), id(2), &message(state, 1_200, bid_ms));
         drain(&mut bot);
         assert_eq!(receive(&mut bot, 10, message(Bid, 1_200, 10)), expected);
     }
