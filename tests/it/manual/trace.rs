@@ -341,7 +341,7 @@ fn page() -> String {
         (8, "seq"),
         (4, "index"),
         (8, "time: 1,800,000,060,000"),
-        (1, "topic length"),
+        (1, "not marked (bit 7), topic length"),
         (4, "topic: chat"),
         (5, "body: hello"),
         (2, "CBOR: byte string of 64"),
