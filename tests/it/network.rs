@@ -87,6 +87,14 @@ fn broadcast_terminates_in_cyclic_topology() {
     assert!(sent(&net) - before < 4 * 220, "{}", sent(&net) - before);
     let duplicates = |bot: &BotRef| net.node(*bot).stats().broadcast.duplicates;
     assert!(bots.iter().map(duplicates).sum::<u64>() <= 2);
+
+    // That post was flooded. Of those that follow the tree, only the first has duplicates.
+    for _ in 0..3 {
+        net.publish(bots[0], crate::TREE_BODY);
+        net.run_for(SECOND);
+    }
+    let duplicates = |bot: &BotRef| net.node(*bot).stats().broadcast.duplicates;
+    assert!(bots.iter().map(duplicates).sum::<u64>() <= 4);
 }
 
 #[test]
@@ -911,8 +919,8 @@ fn restarted_bot_receives_at_most_one_duplicate_of_each_recent_post() {
     }
     dial_all(&mut net);
     net.run_for(20 * SECOND);
-    for number in 0..30_u8 {
-        net.publish(bots[0], &[number]);
+    for _ in 0..30 {
+        net.publish(bots[0], crate::TREE_BODY);
         net.run_for(SECOND);
     }
     net.stop(bots[4]);

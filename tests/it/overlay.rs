@@ -318,7 +318,7 @@ fn member_that_hides_heads_and_posts_keeps_none_from_the_others() {
     }
     net.run_for(30 * MINUTE);
     for (count, &author) in bots.iter().enumerate() {
-        net.publish(author, TREE_BODY);
+        net.publish(author, if count % 2 == 0 { TREE_BODY } else { b"0" });
         net.run_for(SECOND);
         for (index, &bot) in bots.iter().enumerate() {
             let expected = count + usize::from(index > count);
