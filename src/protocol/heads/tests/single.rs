@@ -10,9 +10,9 @@ use crate::protocol::heads::publish::StoredHead;
 use crate::time::UnixMillis;
 use crate::wire::Codec;
 
-const INCARNATION: u64 = START << 22;
+pub(super) const INCARNATION: u64 = START << 22;
 
-fn now(ms: u64) -> Now {
+pub(super) fn now(ms: u64) -> Now {
     Now {
         instant: Instant::from_millis(ms),
         wall: UnixMillis(START + ms),
@@ -21,7 +21,7 @@ fn now(ms: u64) -> Now {
 
 /// Creates the gossip state machine under test, for bot 0 in a community of eight. Its neighbours
 /// are bots 1 and 2, on links 1 and 2, and its initial output is already drained.
-fn bot() -> (Heads, Arc<CountingCrypto>) {
+pub(super) fn bot() -> (Heads, Arc<CountingCrypto>) {
     let crypto = Arc::new(CountingCrypto::default());
     let mut heads = Heads::new(
         crypto.clone(),
@@ -42,7 +42,7 @@ fn bot() -> (Heads, Arc<CountingCrypto>) {
 
 /// Drains the gossip state machine under test. Returns the messages that it sent, each with its
 /// link number, and the events that it emitted.
-fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
+pub(super) fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     let (mut sent, mut events) = (Vec::new(), Vec::new());
     while let Some(action) = heads.poll() {
         match action {
@@ -61,7 +61,7 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
 
 /// Delivers the HEADs in `sent` to the state machine under test, as one message on link `from`,
 /// `ms` milliseconds into the test.
-fn receive(
+pub(super) fn receive(
     heads: &mut Heads,
     ms: u64,
     from: u64,
@@ -74,7 +74,7 @@ fn receive(
     )
 }
 
-fn default_state() -> HeadState {
+pub(super) fn default_state() -> HeadState {
     HeadState {
         epoch: Epoch::of_list(members(0..8).iter()),
         ..HeadState::default()
