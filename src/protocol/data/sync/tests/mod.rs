@@ -3,6 +3,7 @@
 mod byzantine;
 mod cost;
 mod io;
+mod limits;
 mod payloads;
 mod sessions;
 mod vectors;

@@ -2,6 +2,7 @@
 
 use core::ops::Range;
 
+use super::super::encoding::{SyncResponse, upload};
 use super::*;
 use crate::convention::{Output, UsageError};
 
@@ -69,6 +70,13 @@ fn sync(local: &mut PaddedStore, remote: &mut PaddedStore) -> Result<SyncOutcome
         }
     }
     panic!("the session has stalled");
+}
+
+fn responds_with_entries(store: &mut PaddedStore, request: &[u8]) -> bool {
+    let mut responses = Vec::new();
+    serve(store, request, &mut responses).expect("the request is valid");
+    let (_, response) = SyncResponse::decode(&responses[0]).expect("the response is valid");
+    matches!(response, SyncResponse::Difference { .. })
 }
 
 fn upload_of(payload: Bytes) -> Bytes {
@@ -171,4 +179,43 @@ fn response_that_matches_no_request_leaves_the_session_unchanged() {
 
     assert_eq!(session.handle(&mut local, &response), Ok(()));
     assert_ne!(alloc::format!("{session:?}"), before);
+}
+
+/// D-6
+#[test]
+fn absent_fingerprints_count_towards_the_length_of_a_response() {
+    let mut local = PaddedStore::new(1..11, TreeEntry::LEN);
+    let mut requests = Vec::new();
+    Initiator::default().start(&mut local, 80, &mut requests);
+
+    for (spare_bytes, fits) in [(40, true), (39, false)] {
+        let mut remote = PaddedStore::new(0..1, MAX_SYNC_PAYLOAD_LEN - spare_bytes);
+        assert_eq!(responds_with_entries(&mut remote, &requests[0]), fits);
+    }
+}
+
+#[test]
+fn list_has_at_most_224_entries_however_short_they_are() {
+    let request = SyncRequest::Compare {
+        prefix: Prefix::ALL,
+        count: 0,
+        cells: Vec::new(),
+    };
+    for (len, fits) in [(224, true), (225, false)] {
+        let mut remote = PaddedStore::new(0..len, 8);
+        assert_eq!(responds_with_entries(&mut remote, &request.encode()), fits);
+    }
+}
+
+#[test]
+fn upload_is_split_exactly_at_the_longest_request() {
+    for (second_len, expected) in [(8_127, &[16_128][..]), (8_128, &[8_001, 8_129])] {
+        let entries = [entry(0, 8_000), entry(1, second_len)];
+        let mut requests = Vec::new();
+        upload(&PaddedStore::new(0..0, 0), &entries, &mut requests);
+        assert_eq!(
+            requests.iter().map(Bytes::len).collect::<Vec<_>>(),
+            expected
+        );
+    }
 }
