@@ -60,6 +60,41 @@ impl Access {
 mod tests {
     use super::AccessVerdict::{Close, Dispatch, Fallbacks, Ignore};
     use super::*;
+    use crate::crypto::Random;
+    use crate::protocol::link_table::{Limits, LinkStage, RestrictedLink};
+    use crate::time::Instant;
+
+    #[test]
+    fn access_follows_from_the_restriction_the_dialler_and_the_member_list() {
+        let now = Instant::ZERO;
+        let [member, stranger] = [1, 2].map(|byte| BotId::from_bytes_unchecked([byte; 32]));
+        let mut random = Random::derive(&[0; 32], "test");
+
+        for is_outbound in [false, true] {
+            let restricted = Access::Restricted { is_outbound };
+            for (peer, restriction, expected) in [
+                (member, None, Access::Member),
+                (stranger, None, Access::Revoked),
+                (member, Some(RestrictedLink::new(now)), restricted),
+                (stranger, Some(RestrictedLink::new(now)), restricted),
+                (member, Some(RestrictedLink::demoted(now)), Access::Revoked),
+                (
+                    stranger,
+                    Some(RestrictedLink::demoted(now)),
+                    Access::Revoked,
+                ),
+            ] {
+                let stage = LinkStage::Dialling { until: now };
+                let dialled = is_outbound.then_some(peer);
+                let mut entry =
+                    LinkEntry::new(stage, dialled, &Limits::default(), &mut random, now);
+                entry.authenticated = Some(peer);
+                entry.restricted = restriction;
+
+                assert_eq!(Access::of(&entry, &[member].into()), expected);
+            }
+        }
+    }
 
     #[test]
     fn each_kind_of_link_carries_only_its_messages() {
