@@ -15,10 +15,14 @@ use interbot::internal::storage;
 use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
 use interbot::membership::*;
-use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
 
 /// The wall-clock time at which a [`Subject`] starts.
 pub(super) const START: UnixMillis = UnixMillis(1_800_000_000_000);
+const AT_START: Now = Now {
+    instant: Instant::ZERO,
+    wall: START,
+};
 
 /// The seeds and identities of the test keys, in key order.
 pub(super) static KEYS: LazyLock<Vec<([u8; 32], Identity)>> = LazyLock::new(|| {
@@ -443,12 +447,27 @@ pub(super) fn apply_write(storage: &mut Storage, (key, value): &(Bytes, Bytes)) 
     }
 }
 
+fn start_machine(
+    bootstrap: Bootstrap,
+    local: usize,
+    storage: &Storage,
+) -> Result<(Membership, Vec<String>), RestoreError> {
+    let crypto: Arc<dyn CryptoProvider> = Arc::new(RustCrypto);
+    Membership::start(
+        AT_START,
+        bootstrap,
+        &KEYS[local].1,
+        &crypto,
+        storage.clone(),
+    )
+}
+
 /// The bot under test. Its writes are durable at once, and its link with the key number i has the
 /// id i.
 pub(super) struct Subject {
     pub(super) machine: Membership,
     pub(super) now: Now,
-    genesis: Genesis,
+    community: CommunityId,
     local: usize,
     pub(super) storage: Storage,
     pub(super) writes: Vec<(Bytes, Bytes)>,
@@ -466,25 +485,25 @@ impl Subject {
         local: usize,
         storage: &Storage,
     ) -> Result<(Membership, Vec<String>), RestoreError> {
-        let now = Now {
-            instant: Instant::ZERO,
-            wall: START,
-        };
-        let crypto: Arc<dyn CryptoProvider> = Arc::new(RustCrypto);
-        let bootstrap = Bootstrap::Genesis(Box::new(genesis.clone()));
-        Membership::start(now, bootstrap, &KEYS[local].1, &crypto, storage.clone())
+        start_machine(
+            Bootstrap::Genesis(Box::new(genesis.clone())),
+            local,
+            storage,
+        )
     }
 
-    /// Starts the key `local` from `storage`, linked with all other members and ready to sign.
-    pub(super) fn start(genesis: &Genesis, local: usize, storage: Storage) -> Self {
-        let (machine, _) = Self::boot(genesis, local, &storage).expect("intact storage");
+    /// Starts the key `local` without links.
+    pub(super) fn open(
+        bootstrap: Bootstrap,
+        local: usize,
+        storage: Storage,
+    ) -> Result<Self, RestoreError> {
+        let community = bootstrap.community();
+        let (machine, _) = start_machine(bootstrap, local, &storage)?;
         let mut subject = Self {
             machine,
-            now: Now {
-                instant: Instant::ZERO,
-                wall: START,
-            },
-            genesis: genesis.clone(),
+            now: AT_START,
+            community,
             local,
             storage,
             writes: Vec::new(),
@@ -492,6 +511,14 @@ impl Subject {
             sent: Vec::new(),
             signed: Vec::new(),
         };
+        subject.drain();
+        Ok(subject)
+    }
+
+    /// Starts the key `local` from `storage`, linked with all other members and ready to sign.
+    pub(super) fn start(genesis: &Genesis, local: usize, storage: Storage) -> Self {
+        let bootstrap = Bootstrap::Genesis(Box::new(genesis.clone()));
+        let mut subject = Self::open(bootstrap, local, storage).expect("intact storage");
         subject.link_members();
         subject
     }
@@ -508,8 +535,19 @@ impl Subject {
         subject
     }
 
+    /// Starts another process of this bot from `storage`, without links.
+    pub(super) fn reopen(&self, storage: Storage) -> Self {
+        Self::open(Bootstrap::Storage(self.community), self.local, storage).expect("intact storage")
+    }
+
+    /// Loses everything but the storage, and starts again without links.
+    pub(super) fn crash(&mut self) {
+        *self = self.reopen(self.storage.clone());
+    }
+
     pub(super) fn restart(&mut self) {
-        *self = Self::start(&self.genesis, self.local, self.storage.clone());
+        self.crash();
+        self.link_members();
     }
 
     pub(super) fn ledger(&self) -> &Ledger {
@@ -566,7 +604,7 @@ impl Subject {
         result
     }
 
-    fn announce(&mut self, peer: usize, tip: Checkpoint) {
+    pub(super) fn announce(&mut self, peer: usize, tip: Checkpoint) {
         self.receive(
             peer,
             MembershipMessage::Status {
