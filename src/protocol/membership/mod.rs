@@ -90,6 +90,8 @@ mod state;
 mod store;
 pub(crate) mod submissions;
 mod sync;
+#[cfg(test)]
+mod tests;
 mod text;
 mod transaction;
 

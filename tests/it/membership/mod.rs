@@ -4,6 +4,7 @@ mod attacks;
 mod backlog;
 mod bad_input;
 mod block_sync;
+mod checks;
 mod departures;
 mod fixture;
 mod gossip;
