@@ -114,17 +114,35 @@ impl Scenario {
         )
     }
 
-    fn write(mut self, ms: u64, version: EntryVersion) -> Self {
+    fn write(self, ms: u64, version: EntryVersion) -> Self {
+        self.write_key(ms, (NOTES, "own"), [version; 2])
+    }
+
+    fn write_key(
+        mut self,
+        ms: u64,
+        (namespace, key): (Namespace, &str),
+        [version, since]: [EntryVersion; 2],
+    ) -> Self {
         let signed = self
             .store
-            .write(at(ms), NOTES, "own", inline("x"), None)
+            .write(at(ms), namespace, key, inline("x"), None)
             .expect("write is within the quota");
-        assert_eq!(signed.version(), version, "{}", self.name);
-        self.step(
-            ms,
-            "write",
-            json!({ "namespace": namespace_json(NOTES), "key": "own", "value": "x", "version": version.0 }),
-        )
+        assert_eq!(
+            [signed.version(), signed.since()],
+            [version, since],
+            "{}",
+            self.name
+        );
+
+        let fields = json!({
+            "namespace": namespace_json(namespace),
+            "key": key,
+            "value": "x",
+            "version": version.0,
+            "since": since.0,
+        });
+        self.step(ms, "write", fields)
     }
 
     fn wait(mut self, ms: u64) -> Self {
@@ -518,6 +536,89 @@ fn deleted_counters() -> Scenario {
         .count(9, key, 2)
 }
 
+/// Returns the timestamp with this `counter`, `ms` milliseconds after the start of a scenario.
+fn timestamp(ms: u64, counter: u64) -> EntryVersion {
+    EntryVersion(EntryVersion::at(at(ms)).0 + counter)
+}
+
+/// Signs an entry whose version and `since` are these milliseconds after the start of a scenario.
+fn renewal(
+    seed: u8,
+    times: [u64; 2],
+    names: (Namespace, &str),
+    value: &Option<Value>,
+) -> SignedEntry {
+    sign_renewed(seed, times.map(|ms| timestamp(ms, 0)), None, names, value)
+}
+
+/// Returns the test scenario for the dates that a new write follows (E-5, E-5.1).
+fn dates() -> Scenario {
+    let value = some_inline("two");
+    scenario("dates of entries")
+        // The date of a renewal is its version.
+        .merge(
+            0,
+            &renewal(2, [MINUTE, 0], (NOTES, "a"), &value),
+            "accepted",
+        )
+        .write(0, timestamp(MINUTE, 1))
+        // If the version is more than ten minutes ahead, the date is the `since`.
+        .merge(
+            0,
+            &renewal(2, [DAY, 2 * MINUTE], (NOTES, "b"), &value),
+            "accepted",
+        )
+        .write(0, timestamp(2 * MINUTE, 1))
+        // It remains so when the clock approaches that version.
+        .write(DAY - MINUTE, timestamp(DAY - MINUTE, 1))
+}
+
+/// Returns the test scenario for writes over entries that are five to ten minutes ahead (E-5.1).
+fn rivals() -> Scenario {
+    let shared = (TOPICS, "a");
+    let own = (NOTES, "a");
+    let value = some_inline("ahead");
+    scenario("writes over entries that are ahead")
+        // A write follows the `since` of the entry that it is to hide, and not its version.
+        .merge(
+            0,
+            &renewal(2, [9 * MINUTE, 8 * MINUTE], shared, &value),
+            "accepted",
+        )
+        .write_key(0, shared, [timestamp(8 * MINUTE, 1); 2])
+        .read(0, shared, None, Some("x"))
+        // It also follows the `since` of the own entry that it replaces.
+        .merge(0, &entry(1, 7 * MINUTE, own, &value), "accepted")
+        .write_key(0, own, [timestamp(7 * MINUTE, 1); 2])
+        // A write of another key follows neither.
+        .write(0, timestamp(0, 1))
+}
+
+/// Returns the test scenario for a bot whose fast clock has left a version ahead (E-5.2).
+fn version_ahead() -> Scenario {
+    let key = (NOTES, "a");
+    scenario("write over a version that is far ahead")
+        .merge(
+            1,
+            &renewal(1, [DAY, 0], key, &some_inline("old")),
+            "accepted",
+        )
+        // The version exceeds that of the replaced entry, and the `since` follows the clock.
+        .write_key(1, key, [timestamp(DAY, 1), timestamp(1, 1)])
+        .read(1, key, Some(1), Some("x"))
+}
+
+/// Returns the test scenario for a bot whose fast clock has left its GC floor ahead (E-5.2).
+fn floor_ahead() -> Scenario {
+    let key = (NOTES, "a");
+    let floor = marker_value(timestamp(DAY, 0));
+    let marker = renewal(1, [2 * DAY, 0], (Namespace::GC, MARKER_KEY), &floor);
+    scenario("write above a floor that is far ahead")
+        .merge(1, &marker, "accepted")
+        .write_key(1, key, [timestamp(DAY, 1), timestamp(1, 1)])
+        .read(1, key, Some(1), Some("x"))
+}
+
 pub(super) fn scenarios() -> Vec<Json> {
     [
         per_author(),
@@ -530,6 +631,10 @@ pub(super) fn scenarios() -> Vec<Json> {
         floors(),
         counters(),
         deleted_counters(),
+        dates(),
+        rivals(),
+        version_ahead(),
+        floor_ahead(),
     ]
     .map(Scenario::into_json)
     .into()
