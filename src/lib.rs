@@ -156,7 +156,8 @@
 //! | `schemars` | Implements `JsonSchema` for the types of the `api` module. Implies `node` and `serde`. |
 //! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. Implies `node`, `serde` and `std`. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
-//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client`. |
+//! | `insecure-crypto` | Adds `crypto::InsecureCrypto`, a fast provider **without any security** that a test or fuzzer can pass to a state machine. It changes no default. |
+//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client` and `insecure-crypto`. |
 //! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
 //!

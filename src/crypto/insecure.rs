@@ -1,4 +1,4 @@
-//! A fast crypto provider without any security, for simulations of thousands of bots.
+//! A fast crypto provider without any security, for fuzzing and for large simulations.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,10 +10,13 @@ use zeroize::Zeroizing;
 use super::end_to_end::ENCAPSULATED_KEY_LEN;
 use super::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
 
-/// A crypto provider that offers **no security at all**, for use in simulations.
+/// A crypto provider that offers **no security at all**, for tests, fuzzers and simulations.
 ///
 /// Signatures can be forged from the public key, and nothing is encrypted. A
-/// non-cryptographic hash detects accidental corruption only. Requires the feature `sim`.
+/// non-cryptographic hash detects accidental corruption only.
+///
+/// It requires the feature `insecure-crypto`, which changes no default: outside the simulator, a
+/// state machine uses this provider only if its host passes it in.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InsecureCrypto;
 

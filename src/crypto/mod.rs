@@ -10,7 +10,7 @@
 #[cfg(feature = "node")]
 pub(crate) mod end_to_end;
 pub(crate) mod hash;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, feature = "insecure-crypto"))]
 mod insecure;
 #[cfg(feature = "std")]
 mod key_cache;
@@ -29,7 +29,7 @@ pub use zeroize::Zeroizing;
 #[cfg(feature = "node")]
 pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 pub(crate) use hash::{expand, extract, sha256};
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, feature = "insecure-crypto"))]
 pub use insecure::InsecureCrypto;
 #[cfg(test)]
 pub(crate) use insecure::{InsecureSigner, tests::CountingCrypto};
