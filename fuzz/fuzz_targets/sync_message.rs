@@ -5,10 +5,13 @@
 //! entry, and that neither side modifies the store.
 #![no_main]
 
+mod sync_store;
+
 use interbot::Output;
 use interbot::merkle::{MAX_SYNC_MESSAGE_LEN, SyncAction, SyncInitiator, SyncReply, respond};
-use interbot_fuzz::sync::{Store, common, response_to};
+use interbot_fuzz::sync::response_to;
 use libfuzzer_sys::fuzz_target;
+use sync_store::{Store, common};
 
 // The first byte selects the size of the store, and whether the rest is one request or a sequence
 // of length-prefixed responses.

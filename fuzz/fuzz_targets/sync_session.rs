@@ -5,14 +5,19 @@
 //! after one undisturbed session in each direction.
 #![no_main]
 
+mod sync_store;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use arbitrary::Arbitrary;
-use bytes::Bytes;
 use interbot::Output;
-use interbot::merkle::{SyncAction, SyncInitiator, SyncOutcome, SyncReply, respond};
-use interbot_fuzz::sync::{EntrySpec, Store, common};
+use interbot::bytes::Bytes;
+use interbot::merkle::{
+    EntryHash, EntryVersion, ReceivedEntry, SyncAction, SyncInitiator, SyncOutcome, SyncReply,
+    TreeEntry, TreeKey, respond,
+};
 use libfuzzer_sys::fuzz_target;
+use sync_store::{Store, common};
 
 #[derive(Arbitrary, Debug)]
 struct Input {
@@ -33,6 +38,60 @@ enum Event {
     Idle,
     Disconnect,
     Write { responder: bool, entry: EntrySpec },
+}
+
+/// The fuzzed parameters of a Merkle tree entry, designed so that key prefixes, hashes and versions
+/// often collide.
+#[derive(Arbitrary, Clone, Copy, Debug)]
+struct EntrySpec {
+    /// Selects the first four bytes of the entry's Merkle tree key. Values below 256 give keys with
+    /// a long common prefix, and all others are spread over the key space.
+    prefix: u16,
+    /// The last byte of the fuzzed entry's 32-byte Merkle tree key.
+    last: u8,
+    /// A fuzzed byte from which both the version and the hash of the Merkle tree entry are derived.
+    version: u8,
+}
+
+impl EntrySpec {
+    /// Builds the Merkle tree entry (key, version and hash) that these fuzzed parameters describe.
+    fn entry(self) -> TreeEntry {
+        let prefix = if self.prefix < 256 {
+            u32::from(self.prefix)
+        } else {
+            u32::from(self.prefix).wrapping_mul(0x9e37_79b9)
+        };
+        let mut key = [0; 32];
+        key[..4].copy_from_slice(&prefix.to_be_bytes());
+        key[31] = self.last;
+        // Values above 191 become very large versions that differ only in their top byte.
+        let version = if self.version > 191 {
+            u64::from(self.version) << 56
+        } else {
+            self.version.into()
+        };
+        TreeEntry {
+            key: TreeKey(key),
+            version: EntryVersion(version),
+            hash: EntryHash([self.version / 64; 32]),
+        }
+    }
+}
+
+impl Store {
+    /// Inserts `entry`, unless the store has a newer version of its key.
+    fn write(&mut self, entry: TreeEntry) {
+        self.tree.insert(entry);
+    }
+
+    /// Inserts the entries received in a sync session into the store, after checking that each
+    /// matches its payload.
+    fn merge(&mut self, received: Vec<ReceivedEntry>) {
+        for ReceivedEntry { entry, payload } in received {
+            assert_eq!(payload, entry.to_bytes()[..]);
+            self.write(entry);
+        }
+    }
 }
 
 /// Runs one sync session between two stores to its end, and applies one of `events` (a write, a
