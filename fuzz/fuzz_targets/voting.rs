@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arbitrary::{Result, Unstructured};
 use interbot::bytes::Bytes;
-use interbot::crypto::RustCrypto;
+use interbot::crypto::InsecureCrypto;
 use interbot::link::LinkKind;
 use interbot::machine::{GossipAction, GossipInput};
 use interbot::membership::{
@@ -52,9 +52,10 @@ impl Network {
     fn new() -> Self {
         let keys = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
         let founders = [(&keys[0], "ann"), (&keys[1], "bob"), (&keys[2], "cleo")];
-        let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto);
+        let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &InsecureCrypto);
         let genesis = genesis.expect("the genesis is valid");
-        let open = |key| Voting::open(Arc::new(RustCrypto), key, genesis.clone(), clocks(0), []);
+        let crypto = Arc::new(InsecureCrypto);
+        let open = |key| Voting::open(crypto.clone(), key, genesis.clone(), clocks(0), []);
         Self {
             bots: keys.each_ref().map(|key| open(key).expect("no items")),
             elapsed_ms: 0,
