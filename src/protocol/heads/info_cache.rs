@@ -145,8 +145,7 @@ impl InfoCache {
                 _ => continue,
             };
 
-            pending.retry_at =
-                now + INFO_REQUEST_TIMEOUT * (1 << pending.attempts.min(MAX_ATTEMPTS));
+            pending.retry_at = now + INFO_REQUEST_TIMEOUT * (1 << pending.attempts);
             pending.attempts += 1;
             requests.entry(target).or_default().push(*hash);
         }

@@ -48,7 +48,8 @@ impl Evidence {
     /// Returns the evidence against each voter that certified both `other` and the different
     /// block that `ledger` has at the same height.
     ///
-    /// Returns nothing unless both blocks have the same parent and valid certificates.
+    /// `ledger` must contain the parent of `other`, but not `other` itself. Returns nothing unless
+    /// both blocks have valid certificates.
     pub(super) fn from_conflicting_block(
         ledger: &Ledger,
         other: &CommittedBlock,
@@ -63,17 +64,14 @@ impl Evidence {
         };
 
         // The other block proves nothing unless the voters of this height have certified it too.
-        let parent = entry.committed.block.parent;
-        let other_id = other.block.id();
-        let is_conflict = other.block.parent == parent
-            && other_id != entry.id
-            && is_certified(other, &entry.voters, entry.quorum, crypto);
-        if !is_conflict {
+        if !is_certified(other, &entry.voters, entry.quorum, crypto) {
             return Vec::new();
         }
 
         // A certificate maps voter indices to precommit signatures. Both blocks have the same
         // parent, so an index means the same voter in both. By M-45, the rounds need not be equal.
+        let parent = other.block.parent;
+        let other_id = other.block.id();
         let mut evidence = Vec::new();
         for (index, our_signature) in &ours.signatures.0 {
             if let Some(voter) = entry.voters.get(usize::from(*index))

@@ -279,8 +279,9 @@ impl Initiator {
 
         let hash = self.local_hash(store, &Prefix::ALL);
         let is_stuck = self.previous_pass == Some((self.remote_hash, hash));
-        if self.staged.is_empty() && self.remote_hash == Some(hash) {
-            // D-13: only equal hashes of the whole trees prove convergence.
+        if self.remote_hash == Some(hash) {
+            // D-13: only equal hashes of the whole trees prove convergence. Nothing is staged any
+            // more, because `verify_staged` has compared the same hashes.
             self.finish(SyncOutcome::Converged);
         } else if is_stuck || self.repeated_passes == MAX_REPEATED_PASSES {
             // If a whole pass has changed neither tree, one side rejects entries. If the passes
