@@ -45,7 +45,7 @@ fn fork_is_resolved_if_either_node_has_few_blocks_before_it() {
     let short = extended(&common, 10, 2);
     let long = extended(&common, ISSUER, 10);
 
-    for (ours, theirs) in [(&short[..], &long[25..]), (&short[25..], &long[..])] {
+    for (ours, theirs) in [(&short[..], &long[25..]), (&short[25..], &long[5..])] {
         let source = start_with_blocks(dir.path(), "source", theirs, &[]);
         let mut node = start_with_blocks(dir.path(), "node", ours, &["--dial", &source.v1()]);
         wait_for_blocks(&mut node, &long[30..]);
