@@ -41,14 +41,14 @@
 //! `default-features = false` builds only them. In the repository, the property tests are in
 //! `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
 //!
-//! | mechanism | type | example | property test | fuzz target |
+//! | mechanism | type | example | property test | fuzz target to copy |
 //! | --- | --- | --- | --- | --- |
-//! | handshake | [`link::Link`] | [open a link](manual::mechanisms#handshake) | `handshake_opens_only_unmodified_and_with_the_dialled_key` | `handshake_client`, `handshake_server` |
-//! | reversed-string challenge | [`link::Link`] | [see the reply](manual::mechanisms#reversed-string-challenge) | `challenge_returns_reversed_and_repeats_only_with_its_seed` | `handshake_client`, `handshake_server` |
-//! | keepalive | [`link::Link`] | [cut a cable](manual::mechanisms#keepalive) | `keepalive_closes_soon_after_a_cut_and_never_before` | `records` |
-//! | HEAD gossip | [`heads::HeadGossip`] | [three bots converge](manual::mechanisms#head-gossip) | `heads_converge_on_any_connected_graph` | `overlay` |
-//! | Merkle-tree sync | [`merkle::SyncInitiator`] | [reconcile two trees](manual::mechanisms#merkle-tree-sync) | `sync_leaves_both_trees_with_the_newest_version_of_every_key` | `sync_session`, `sync_message` |
-//! | join/leave voting | [`membership::Voting`] | [admit and remove](manual::mechanisms#joinleave-voting) | `voters_agree_and_admit_exactly_with_two_thirds` | `voting`, `membership` |
+//! | handshake | [`link::Link`] | [open a link](manual::mechanisms#handshake) | `handshake_opens_only_unmodified_and_with_the_dialled_key` | `link` |
+//! | reversed-string challenge | [`link::Link`] | [see the reply](manual::mechanisms#reversed-string-challenge) | `challenge_returns_reversed_and_repeats_only_with_its_seed` | `link` |
+//! | keepalive | [`link::Link`] | [cut a cable](manual::mechanisms#keepalive) | `keepalive_closes_soon_after_a_cut_and_never_before` | `link` |
+//! | HEAD gossip | [`heads::HeadGossip`] | [three bots converge](manual::mechanisms#head-gossip) | `heads_converge_on_any_connected_graph` | `head_gossip` |
+//! | Merkle-tree sync | [`merkle::SyncInitiator`] | [reconcile two trees](manual::mechanisms#merkle-tree-sync) | `sync_leaves_both_trees_with_the_newest_version_of_every_key` | `sync_session` |
+//! | join/leave voting | [`membership::Voting`] | [admit and remove](manual::mechanisms#joinleave-voting) | `voters_agree_and_admit_exactly_with_two_thirds` | `voting` |
 //!
 //! # Writing a bot
 //!

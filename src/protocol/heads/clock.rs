@@ -51,7 +51,7 @@ impl Heads {
         middle.into_iter().min_by_key(|secs| secs.unsigned_abs())
     }
 
-    /// Returns `true` if the other members confirm the local wall clock (E-7.1).
+    /// Returns `true` if the other members confirm the local wall clock (E-7).
     ///
     /// A bot that trusts a fast clock would delete its history for good. Of two middle offsets, the
     /// one by which the local clock is further ahead therefore decides.
