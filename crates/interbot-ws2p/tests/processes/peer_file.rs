@@ -128,6 +128,23 @@ fn damaged_and_forged_documents_are_reported_and_the_others_kept() {
 }
 
 #[test]
+fn file_without_any_valid_document_is_not_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notes");
+    fs::write(&path, "a secret\n").unwrap();
+    let hub = NodeProcess::start(dir.path(), "hub", &[]);
+    let node = start(dir.path(), &path, &["--dial", &hub.v1()]);
+    node.wait_for_diagnostic("is not overwritten");
+
+    // A node that starts later has saved the hub, so the first would have done so too.
+    let later_dir = tempfile::tempdir().unwrap();
+    let later_path = later_dir.path().join("peers");
+    let _later = start(later_dir.path(), &later_path, &["--dial", &hub.v1()]);
+    wait_until_saved(&later_path, &hub);
+    assert_eq!(fs::read_to_string(path).unwrap(), "a secret\n");
+}
+
+#[test]
 fn file_is_bounded_and_only_expired_peers_make_room() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("peers");

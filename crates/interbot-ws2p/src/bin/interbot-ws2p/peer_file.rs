@@ -19,6 +19,8 @@ const MAX_FILE_LEN: usize = 2 * MAX_PEERS * (MAX_PEER_DOCUMENT_LEN + 1);
 
 pub(crate) struct PeerFile {
     path: PathBuf,
+    /// Whether the file has content, but no peer. It may be a key or a chain, named by mistake.
+    is_foreign: bool,
     saved_revision: u64,
     /// Whether the last write failed, which was then reported.
     is_failing: bool,
@@ -41,8 +43,17 @@ impl PeerFile {
             }
         }
 
+        let is_foreign = !content.trim_ascii().is_empty() && node.stored_peers().next().is_none();
+        if is_foreign {
+            eprintln!(
+                "warning: {name} has no valid peer document, so it is not overwritten; to save \
+                 the peers, check --peers and --currency, or delete the file and restart"
+            );
+        }
+
         Ok(Self {
             path: path::absolute(path).map_err(|error| invalid_file(path, error))?,
+            is_foreign,
             saved_revision: node.peers_revision(),
             is_failing: false,
         })
@@ -50,7 +61,7 @@ impl PeerFile {
 
     /// Replaces the file if `node` has learnt of a peer. After a failure, the next call retries.
     pub(crate) fn save(&mut self, node: &Ws2p) {
-        if self.saved_revision == node.peers_revision() {
+        if self.is_foreign || self.saved_revision == node.peers_revision() {
             return;
         }
 
