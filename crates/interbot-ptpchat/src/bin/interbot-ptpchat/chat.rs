@@ -141,7 +141,10 @@ impl Chat {
         let delivery = |to: &ChatNode, id: Guid| json!({"node_id": to.id.to_string(), "msg_id": id.to_string()});
         match event {
             Event::NeighbourUp(node, version) => {
-                let text = format!("{} connected ({version})", display_name(&node));
+                let mut text = format!("{} connected", display_name(&node));
+                if !version.is_empty() {
+                    text += &format!(" ({version})");
+                }
                 self.emit(
                     "node",
                     json!({"node_id": node.id.to_string(), "version": version}),
