@@ -592,6 +592,23 @@ fn rivals() -> Scenario {
         .write_key(0, own, [timestamp(7 * MINUTE, 1); 2])
         // A write of another key follows neither.
         .write(0, timestamp(0, 1))
+        // But it follows the previous write that was not so far ahead.
+        .write_key(0, (NOTES, "b"), [timestamp(0, 2); 2])
+}
+
+/// Returns the test scenario for the two latest dates that a bot tracks (E-5.1).
+fn latest_dates() -> Scenario {
+    let value = some_inline("seen");
+    let at_limit = renewal(3, [10 * MINUTE, 3 * MINUTE], (NOTES, "own"), &value);
+    let beyond_limit = renewal(1, [10 * MINUTE + 1, 4 * MINUTE], (NOTES, "b"), &value);
+    scenario("latest dates")
+        .merge(0, &entry(1, MINUTE, (NOTES, "a"), &value), "accepted")
+        .merge(0, &entry(2, 2 * MINUTE, (NOTES, "a"), &value), "accepted")
+        // The latest date of the other authors is now too far ahead, so only the own one counts.
+        .merge(0, &at_limit, "accepted")
+        .write(0, timestamp(MINUTE, 1))
+        .merge(0, &beyond_limit, "accepted")
+        .write(0, timestamp(4 * MINUTE, 1))
 }
 
 /// Returns the test scenario for a bot whose fast clock has left a version ahead (E-5.2).
@@ -633,6 +650,7 @@ pub(super) fn scenarios() -> Vec<Json> {
         deleted_counters(),
         dates(),
         rivals(),
+        latest_dates(),
         version_ahead(),
         floor_ahead(),
     ]
