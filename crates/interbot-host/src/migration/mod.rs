@@ -193,7 +193,7 @@ impl Migration {
         self.admitted(|_| {}).await?;
 
         // Only the program's bot can leave, because the other members may depend on its listener.
-        // It has no data to copy, so only a crash or a disk error can prevent the move once it has left.
+        // It has no data to copy, so once it has left, the move needs only a rename.
         if self.applicant.is_some() && !self.was_sole_member {
             leave(&self.current).await;
 

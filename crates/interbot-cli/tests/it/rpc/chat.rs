@@ -186,7 +186,7 @@ fn bot_runs_on_after_a_failed_move_and_tells_the_owner_why() {
     bot.run(&migrate);
     wait_until(|| {
         bot.try_run("migrate")
-            .is_some_and(|it| it.contains("stays"))
+            .is_some_and(|it| it.contains("has not moved"))
     });
     Session::open(&bot).wait_for_notice("quota");
 
