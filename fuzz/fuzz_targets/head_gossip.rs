@@ -1,7 +1,7 @@
 //! Fuzzes three `HeadGossip` machines through the documented API alone, with arbitrary states,
 //! delays, lost links, restarts, and corrupted and forged messages.
 //!
-//! Checks that no bot is accused of equivocation, that no action refers to a closed link, that no
+//! Checks that no bot is accused of equivocation, that nothing is sent on a closed link, that no
 //! deadline has passed after a timeout, and that all bots learn all states once the faults end.
 #![no_main]
 

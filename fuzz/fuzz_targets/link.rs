@@ -180,4 +180,16 @@ fuzz_target!(|steps: Vec<(Side, Step)>| {
     for (side, step) in steps {
         connection.step(side, step);
     }
+
+    // Without a fault, the link opens and delivers everything.
+    if !connection.is_disturbed {
+        while !(connection.client.in_flight.is_empty() && connection.server.in_flight.is_empty()) {
+            for side in [Side::Server, Side::Client] {
+                connection.step(side, Step::Read { len: u16::MAX });
+            }
+        }
+        for end in [&connection.client, &connection.server] {
+            assert!(end.link.is_open() && end.undelivered.is_empty());
+        }
+    }
 });

@@ -1,7 +1,7 @@
 //! Fuzzes three `Voting` machines through the documented API alone, with arbitrary commands, delays,
 //! lost links and forged messages.
 //!
-//! Checks that all bots commit the same block at each height, that no action refers to a closed
+//! Checks that all bots commit the same block at each height, that nothing is sent on a closed
 //! link, and that no deadline has passed after a timeout.
 #![no_main]
 
