@@ -32,7 +32,8 @@ fn apply(subject: &mut Subject, applicant: usize, token_number: u16) -> JoinStat
 fn may_read(subject: &mut Subject, peer: usize) -> bool {
     let anchor = founders().tip();
     let request = MembershipMessage::GetBlocks { from: 0, anchor };
-    subject.exchange(peer, request) != [MembershipMessage::Blocks(Vec::new())]
+    let mut messages = subject.exchange(peer, request).into_iter();
+    messages.any(|it| matches!(it, MembershipMessage::Blocks(blocks) if !blocks.is_empty()))
 }
 
 #[test]

@@ -44,6 +44,11 @@ fn votes_of_round_1() -> [GossipItem; 2] {
 #[test]
 fn leader_that_receives_its_forgotten_message_signs_no_proposal_at_or_before_it() {
     let chain = founders();
+    let mut control = Subject::new(&chain, 2);
+    control.deliver(&[chain.operation_item(3)]);
+    control.deliver(&votes_of_round_1());
+    assert_ne!(control.signed, []);
+
     for forgotten in [
         chain.proposal_item(1, Some(0), &chain.block_by(1)),
         chain.vote_item(Prevote, 1, 2, None),
