@@ -115,6 +115,11 @@ def test_package_with_the_program_has_the_notices_of_dependencies(packages, patt
     for holder in "isis agora lovecruft", "Brian Smith", "Tailscale Inc":
         assert holder in notices
 
+    # The standard library and musl are not among the crates.
+    assert "Rust's standard library" in notices
+    is_static = any(packages.glob("archives/*-musl*"))
+    assert ("Rich Felker" in notices) == is_static
+
 
 @pytest.mark.parametrize("group", ["limnoria.plugins", "sopel.plugins"])
 def test_wheel_has_the_module_of_its_entry_point(installation, testbed, group):
