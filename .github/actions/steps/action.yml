@@ -10,7 +10,8 @@ inputs:
     required: true
   toolchain:
     description: The Rust toolchain
-    default: stable
+    # Warnings are errors here, and each release of Rust adds some. Raise this when they are fixed.
+    default: "1.95"
 
 runs:
   using: composite
