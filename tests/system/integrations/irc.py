@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -11,7 +12,7 @@ import threading
 import time
 from typing import NamedTuple
 
-from testbed import TIMEOUT, is_listening, until
+from testbed import TIMEOUT, is_listening, require, until
 
 from .deployment import INTEGRATIONS, QUIET_PERIOD
 
@@ -349,4 +350,8 @@ class InspIrcd(IrcServer):
         )
         config = testbed.root / "inspircd/inspircd.conf"
         options = ["--nofork", "--nolog", "--nopid", "--runasroot", f"--config={config}"]
-        testbed.start("inspircd", "inspircd", *options)
+
+        # The package's AppArmor profile lets the installed program read only its own directories.
+        require("inspircd")
+        program = shutil.copy(shutil.which("inspircd"), config.parent)
+        testbed.start("inspircd", program, *options)
