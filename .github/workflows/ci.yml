@@ -18,7 +18,7 @@ concurrency:
 jobs:
   checks:
     name: ${{ matrix.steps }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     strategy:
       fail-fast: false
@@ -39,7 +39,7 @@ jobs:
 
   builds:
     name: ${{ matrix.steps }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     strategy:
       fail-fast: false
@@ -73,7 +73,7 @@ jobs:
 
   advisories:
     name: Security advisories
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2

@@ -11,7 +11,7 @@ permissions:
 jobs:
   checks:
     name: ${{ matrix.steps }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 360
     strategy:
       fail-fast: false
@@ -36,7 +36,6 @@ jobs:
         with:
           script: long
           steps: ${{ matrix.steps }}
-          toolchain: ${{ matrix.steps == 'fuzz' && 'nightly' || 'stable' }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -14,7 +14,7 @@ permissions:
 jobs:
   verify:
     name: Verify the version and the crates
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
@@ -105,7 +105,7 @@ jobs:
     name: Publish to crates.io
     if: github.ref_type == 'tag'
     needs: [verify, package]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       contents: read
@@ -123,7 +123,7 @@ jobs:
     name: Publish to PyPI
     if: github.ref_type == 'tag'
     needs: [verify, package]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       id-token: write
@@ -138,7 +138,7 @@ jobs:
     name: Publish to npm
     if: github.ref_type == 'tag'
     needs: [verify, package]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       id-token: write
@@ -160,7 +160,7 @@ jobs:
     name: Publish the container image
     if: github.ref_type == 'tag'
     needs: [verify, package]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       contents: read
@@ -191,7 +191,7 @@ jobs:
     name: Publish the binaries
     if: github.ref_type == 'tag'
     needs: [verify, package]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       contents: write

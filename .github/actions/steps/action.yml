@@ -8,17 +8,14 @@ inputs:
   steps:
     description: The names of the steps
     required: true
-  toolchain:
-    description: The Rust toolchain
-    # Warnings are errors here, and each release of Rust adds some. Raise this when they are fixed.
-    default: "1.95"
 
 runs:
   using: composite
   steps:
     - uses: dtolnay/rust-toolchain@master
       with:
-        toolchain: ${{ inputs.toolchain }}
+        # Warnings are errors here, and each release of Rust adds some, so the version is fixed.
+        toolchain: ${{ inputs.steps == 'fuzz' && 'nightly' || '1.95' }}
         components: clippy, rustfmt
         targets: thumbv7em-none-eabihf, wasm32-unknown-unknown, x86_64-unknown-linux-musl
     - uses: actions/setup-node@v4
