@@ -115,7 +115,7 @@ fn nodes_discover_each_other_through_reference_server() {
         assert!(
             find(PtpchatEvent::NeighbourUp(
                 other.clone(),
-                "interbot; 0.1.0".into()
+                concat!("interbot; ", env!("CARGO_PKG_VERSION")).into()
             ))
             .is_some(),
             "{received:#?}"
