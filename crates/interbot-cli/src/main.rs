@@ -89,19 +89,3 @@ fn execute(cli: Cli) -> Result<()> {
     runtime.shutdown_background();
     result
 }
-
-#[cfg(test)]
-mod tests {
-    use tracing_subscriber::filter::{LevelFilter, Targets};
-
-    #[test]
-    fn default_log_filter_hides_only_the_errors_of_iroh_sockets() {
-        let filter: Targets = super::DEFAULT_LOG_FILTER.parse().unwrap();
-        let error = LevelFilter::ERROR.into_level().unwrap();
-
-        assert!(!filter.would_enable("iroh::socket", &error));
-        assert!(!filter.would_enable("iroh::socket::transports::relay", &error));
-        assert!(filter.would_enable("iroh::endpoint", &error));
-        assert!(filter.would_enable("interbot_iroh", &error));
-    }
-}

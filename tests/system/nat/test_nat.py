@@ -198,6 +198,24 @@ def test_founder_behind_a_nat(network, standalone_relay):
     exchange([Bot(bot.name, bot.host, "run").serve() for bot in members])
 
 
+def test_stop_while_dialling_logs_no_error(network, testbed):
+    """iroh cannot close its endpoint in time then. A plugin would show that to the bot's owner."""
+    members = server, *_ = server_and_two_homes(network, "home")
+    exchange(members)
+    for bot in members:
+        bot.stop()
+
+    command = *server.host.prefix, *bots.command_line("server", "run", "--rpc")
+    process = testbed.spawn(*command, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+    until(lambda: execute("server", "status", None).returncode == 0)
+    # It needs a moment to connect to its relay, and to dial the others through that.
+    time.sleep(3)
+    process.stdin.close()
+
+    assert "ERROR" not in process.stderr.read()
+    assert process.wait() == 0
+
+
 def test_direct_link_outlives_the_relay(network):
     server, alice, bob = server_and_two_homes(network, "home")
     exchange([alice, bob])
