@@ -47,6 +47,29 @@ fn slow_clock_redates_nothing_while_idle_members_contradict_it() {
 }
 
 #[test]
+fn bot_is_synchronised_soon_after_its_slow_clock_is_corrected() {
+    // The corrections fall at different points in the backoff between the failing rounds.
+    for (seed, minutes) in (1..).zip([25, 33, 46, 50]) {
+        Sim::run(seed, async |sim| {
+            let [ann, bob] = sim.community(["ann", "bob"]).await;
+            sim.set_clock_offset(&ann, -ahead(DAY));
+            put(&bob, "tea", "hot").await;
+            sim.crash(&ann);
+            let ann = sim.restart(&ann).await;
+
+            let phase = async || ann.status().await.unwrap().data.phase;
+            sim.sleep(minutes * MINUTE).await;
+            assert_ne!(phase().await, api::SyncPhase::Synchronised);
+
+            sim.set_clock_offset(&ann, 0);
+            sim.sleep(2 * MINUTE).await;
+            assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
+            assert_eq!(phase().await, api::SyncPhase::Synchronised);
+        });
+    }
+}
+
+#[test]
 fn entries_from_a_fast_clock_are_redated_once_a_member_confirms_the_correction() {
     for is_at_start in [true, false] {
         Sim::run(1, async |sim| {

@@ -551,6 +551,11 @@ impl Replica {
         self.neighbours
             .on_session_ended(self.now.instant, link, outcome, accepted);
 
+        // Whatever made the latest round fail, such as a slow clock, may be over.
+        if outcome == SyncOutcome::Converged {
+            self.start_round_if_unconfirmed();
+        }
+
         // Recording refused future entries suspends the sessions with this neighbour. That
         // is safe only after a complete session: an aborted one may have missed entries that this
         // bot would accept. If none was refused, the date 0 ends an earlier suspension.
