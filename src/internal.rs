@@ -73,7 +73,7 @@ pub mod protocol {
     pub mod link_table {
         pub mod limits {
             pub use crate::protocol::link_table::limits::{
-                BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
+                BROADCAST_QUEUE_MAX_BYTES, QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
             };
         }
     }

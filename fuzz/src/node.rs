@@ -24,7 +24,7 @@ use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostId, PostSequencer,
 };
-use interbot::internal::protocol::link_table::limits::SEND_WINDOW_BYTES;
+use interbot::internal::protocol::link_table::limits::{QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
 use interbot::link::{CloseCode, CloseReason, Link, LinkKind, Side};
 
 use interbot::internal::wire::MessageKind;
@@ -159,8 +159,8 @@ enum PeerMessage {
 /// A link id far above any that the node under test issues during a run.
 const UNKNOWN_LINK: LinkId = LinkId(1 << 40);
 
-/// Bytes of control records, such as keepalive responses, that may wait unwritten at the host
-/// beyond a link's send window and one message. An honest peer causes far fewer.
+/// Bytes of control records that may wait unwritten at the host beyond a link's send window, one
+/// message and the responses to a flood of pings.
 const MAX_CONTROL_BYTES: usize = 9 * 1024;
 
 /// Number of bytes that the client sends during a handshake.
@@ -239,6 +239,9 @@ struct Stream {
     /// Size of the largest chunk of bytes passed to the node at once. The send buffer may exceed
     /// its limit by this much, because the chunk may be all pings that need responses.
     max_input_len: usize,
+    /// Total size of the pings with which the peer has flooded the node. Their responses are as
+    /// large, and bypass the send window until the node closes the link (P-11.2).
+    ping_bytes: usize,
     paused: bool,
     /// Whether the host has reported to the node that this connection has closed.
     disconnected: bool,
@@ -263,6 +266,7 @@ impl Stream {
             to_peer: Vec::new(),
             unwritten: 0,
             max_input_len: 0,
+            ping_bytes: 0,
             paused: false,
             disconnected: false,
             close_seen: false,
@@ -802,6 +806,7 @@ impl Harness {
             let probed = peer.end.with(self.now, |end| end.probe(self.now));
             probed.expect("the link is open");
             stream.collect();
+            stream.ping_bytes += stream.to_node.len();
             self.feed_node(link, usize::MAX);
             self.drain();
             self.feed_peer(link);
@@ -883,8 +888,9 @@ impl Harness {
                 assert!(stream.established && !bytes.is_empty());
                 if !stream.disconnected {
                     stream.unwritten += bytes.len();
+                    let responses = stream.ping_bytes.min(QUEUE_MAX_BYTES) + stream.max_input_len;
                     assert!(
-                        stream.unwritten <= max_unwritten + stream.max_input_len,
+                        stream.unwritten <= max_unwritten + responses,
                         "{} unwritten bytes at the host",
                         stream.unwritten
                     );

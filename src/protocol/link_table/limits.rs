@@ -14,7 +14,7 @@ pub const SEND_WINDOW_BYTES: usize = 32 * 1024;
 /// Size of a link's queue below which state machines are asked for more.
 pub(crate) const QUEUE_LOW_BYTES: usize = 8 * 1024;
 /// Size of a link's queued messages other than broadcasts above which the link is closed.
-pub(crate) const QUEUE_MAX_BYTES: usize = 1024 * 1024;
+pub const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// Size of a link's queued broadcasts above which some are dropped. It exceeds the 4 MiB of recent
 /// posts that a peer can request at once.
 pub const BROADCAST_QUEUE_MAX_BYTES: usize = 8 << 20;
