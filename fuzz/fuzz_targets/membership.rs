@@ -711,6 +711,12 @@ impl World {
                         && (0..FAULTY).all(|honest| state.voters().contains(&id(honest)))
                 })
             };
+            // If one block ends the votes of all three, they are no quorum any more. Their ledgers
+            // do not show that, because they must wait for a voter that stays (M-28.4).
+            let is_departing = |bot: usize| {
+                let machine = self.bots[bot].machine.as_ref();
+                machine.is_some_and(Membership::is_handing_over)
+            };
             let is_done = |bot| {
                 height(self, bot) >= highest
                     && health(bot).is_some_and(|health| health.pending_submissions == 0)
@@ -718,6 +724,7 @@ impl World {
 
             if !self.is_within_fault_model
                 || !(0..FAULTY).all(has_quorum)
+                || (0..FAULTY).all(is_departing)
                 || (0..FAULTY).all(is_done)
             {
                 return;

@@ -369,6 +369,14 @@ impl Membership {
         self.engine.as_ref().is_some_and(Engine::awaits_all_members)
     }
 
+    /// Returns `true` while this bot holds back a decided block that ends its vote (M-28.4).
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.engine
+            .as_ref()
+            .is_some_and(|engine| engine.handover.is_some())
+    }
+
     /// Returns the members for which a [paused](Self::is_paused) voter waits.
     #[must_use]
     pub fn unheard_members(&self) -> Vec<BotId> {
