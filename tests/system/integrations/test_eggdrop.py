@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from interbot.types import ChatConfig
-from testbed import until
+from testbed import is_listening, until
 
 from .deployment import QUIET_PERIOD
 from .existing import start, start_twins
@@ -102,6 +102,13 @@ def test_owner_is_told_why_the_program_is_not_running(testbed, server):
     for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
         server.ann.expect(nick=nick, command="JOIN")
         server.ann.ask(nick, "!interbot status", problem)
+
+
+def test_bot_opens_no_port_unless_it_is_told_to(testbed, server):
+    start(server, "eggdrop", "egg", more='set interbot(listen) ""')
+    server.ann.expect(nick="egg", command="JOIN")
+    PartyLine(testbed, "egg").ask(".interbot invite", "Set `listen`")
+    assert not is_listening(7700)
 
 
 def test_bot_answers_although_the_program_refuses_its_settings(server):
