@@ -542,12 +542,11 @@ impl Membership {
                     return Err(MembershipViolation::Unexpected);
                 }
 
-                let applicant = peer.id;
-                let engine = self
-                    .engine
-                    .as_mut()
-                    .ok_or(MembershipViolation::Unexpected)?;
-                engine.handle_join(now, applicant, &token, name, reason);
+                // A bot that has lost its ledger can meet a peer that it had invited before. That
+                // is no violation, and the peer gets its status once the ledger is back.
+                if let Some(engine) = &mut self.engine {
+                    engine.handle_join(now, peer.id, &token, name, reason);
+                }
                 Ok(())
             }
             MembershipMessage::JoinStatus(status) => {

@@ -51,9 +51,18 @@ fn bot_without_a_ledger_accepts_no_applicant() {
     for peer in [0, 1] {
         assert_eq!(subject.machine.slot_priority(START, key(peer), &[]), None);
     }
+}
 
+#[test]
+fn join_that_reaches_a_bot_without_a_ledger_is_answered_after_the_download() {
+    let mut subject = Subject::invited(&founders(), STRANGER, Storage::new());
     subject.link(1, LinkAccess::Restricted);
-    assert_eq!(subject.receive(1, join(1)), UNEXPECTED);
+    assert_eq!(subject.receive(1, join(1)), Ok(()));
+    assert_eq!(subject.sent_to(1), []);
+
+    subject.download(&founders());
+    let status = MembershipMessage::JoinStatus(JoinStatus::Member);
+    assert!(subject.sent_to(1).contains(&status));
 }
 
 /// M-54.5
