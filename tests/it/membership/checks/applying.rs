@@ -47,7 +47,7 @@ fn only_the_inviter_reports_on_an_application_and_a_failure_is_final() {
 
 #[test]
 fn bot_without_a_ledger_accepts_no_applicant() {
-    let mut subject = Subject::invited(&founders(), STRANGER, Storage::new());
+    let subject = Subject::invited(&founders(), STRANGER, Storage::new());
     for peer in [0, 1] {
         assert_eq!(subject.machine.slot_priority(START, key(peer), &[]), None);
     }
