@@ -47,6 +47,13 @@ impl InfoCache {
         self.pending.contains_key(hash)
     }
 
+    /// Returns `true` if the first request for this hash has gone unanswered.
+    pub(super) fn is_retrying(&self, hash: &BotInfoHash) -> bool {
+        self.pending
+            .get(hash)
+            .is_some_and(|pending| pending.attempts > 1)
+    }
+
     pub(super) fn insert(&mut self, info: Bytes) {
         self.known.insert(BotInfoHash::of(&info), info);
     }

@@ -326,7 +326,8 @@ impl Heads {
         // If the member refers to other bot info than before, the previous one may now be unused.
         // The new one is reported here if it is already cached, and otherwise when it arrives.
         // `NONE` is the hash of a member that publishes no bot info, which leaves nothing to evict.
-        if old.is_none_or(|old| old.info_hash != state.info_hash) {
+        let is_new_hash = old.is_none_or(|old| old.info_hash != state.info_hash);
+        if is_new_hash {
             if old.is_some_and(|old| old.info_hash != BotInfoHash::NONE) {
                 self.evict_unreferenced_info();
             }
@@ -339,6 +340,12 @@ impl Heads {
         // relay that always delivers the HEAD first could otherwise withhold it (H-12.5).
         let direct = self.peers.iter().find(|(_, peer)| peer.id == member);
         let source = direct.map_or(from, |(link, _)| *link);
+
+        // Another member may have announced the same hash, and failed to supply it. Do not wait for
+        // the backoff of that request. Restarting it would let a member keep it from other links.
+        if is_new_hash && self.info_cache.is_retrying(&state.info_hash) {
+            self.send(source, HeadMessage::GetInfo([state.info_hash].into()));
+        }
         self.info_cache
             .request(self.now.instant, state.info_hash, source, member);
 
