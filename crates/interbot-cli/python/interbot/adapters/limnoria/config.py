@@ -19,7 +19,8 @@ conf.registerGlobalValue(
     "listen",
     registry.String(
         "",
-        "Where other bots connect to this one, such as 0.0.0.0:7700. A bot needs this to invite.",
+        "Where other bots connect to this one, such as 0.0.0.0:7700. "
+        "To invite, a bot needs this or a relay.",
     ),
 )
 conf.registerGlobalValue(
