@@ -47,11 +47,11 @@ impl InfoCache {
         self.pending.contains_key(hash)
     }
 
-    /// Returns `true` if the first request for this hash has gone unanswered.
+    /// Returns `true` if the first request for this hash has gone unanswered, and attempts remain.
     pub(super) fn is_retrying(&self, hash: &BotInfoHash) -> bool {
         self.pending
             .get(hash)
-            .is_some_and(|pending| pending.attempts > 1)
+            .is_some_and(|pending| (2..MAX_ATTEMPTS).contains(&pending.attempts))
     }
 
     pub(super) fn insert(&mut self, info: Bytes) {

@@ -95,17 +95,25 @@ fn pending_bot_info_lists_each_author_and_each_open_link_once() {
 /// H-12.5
 #[test]
 fn second_author_of_withheld_bot_info_is_asked_once_despite_the_backoff() {
-    let (mut heads, _) = bot();
-    accept(&mut heads, 0, &[head_with_info(3, 1, b"info")]);
-    heads.handle_timeout(now(2_000));
-    drain(&mut heads);
+    // The eighth attempt is the last.
+    for attempts in 2..=8 {
+        let (mut heads, _) = bot();
+        accept(&mut heads, 0, &[head_with_info(3, 1, b"info")]);
 
-    let request = HeadMessage::GetInfo(vec![BotInfoHash::of(b"info")]);
-    for (seq, expected) in [(1, vec![(2, request)]), (2, vec![])] {
-        receive(&mut heads, 2_000, 1, &[head_with_info(2, seq, b"info")]).unwrap();
-        let (mut sent, _) = drain(&mut heads);
-        sent.retain(|(_, message)| matches!(message, HeadMessage::GetInfo(_)));
-        assert_eq!(sent, expected);
+        let mut ms = 0;
+        for attempt in 1..attempts {
+            ms += 1_000 << attempt;
+            heads.handle_timeout(now(ms));
+        }
+        drain(&mut heads);
+
+        let request = HeadMessage::GetInfo(vec![BotInfoHash::of(b"info")]);
+        for (seq, expected) in [(1, vec![(2, request)]), (2, vec![])] {
+            receive(&mut heads, ms, 1, &[head_with_info(2, seq, b"info")]).unwrap();
+            let (mut sent, _) = drain(&mut heads);
+            sent.retain(|(_, message)| matches!(message, HeadMessage::GetInfo(_)));
+            assert_eq!(sent, expected, "after {attempts} attempts");
+        }
     }
 }
 
