@@ -89,6 +89,9 @@ pub(super) struct LocalHead {
     /// `true` if this bot's status has changed in a way that requires publishing a new HEAD
     /// (H-3.1).
     pub(super) is_changed: bool,
+    /// `true` once a HEAD says that this bot has stopped. None may follow: each needs a write, and
+    /// the shutdown waits until no write is pending.
+    has_signed_last: bool,
     publish_at: Instant,
     /// The earliest time at which the next HEAD may be published (H-3.3).
     pub(super) rate_limited_until: Instant,
@@ -144,6 +147,7 @@ impl LocalHead {
             unknown_ranges,
             detection_ends_at: None,
             is_changed: true,
+            has_signed_last: false,
             publish_at: now.instant,
             rate_limited_until: now.instant,
             takeover_at: None,
@@ -159,9 +163,10 @@ impl LocalHead {
         self.is_changed |= self.state != before;
     }
 
-    /// Returns when the next HEAD is due, or `None` while the incarnation is not durable.
+    /// Returns when the next HEAD is due, or `None` while the incarnation is not durable and after
+    /// the last HEAD.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        if !self.is_durable {
+        if !self.is_durable || self.has_signed_last {
             return None;
         }
 
@@ -224,6 +229,7 @@ impl Heads {
         }
 
         self.local.is_changed = false;
+        self.local.has_signed_last = self.local.state.is_stopped;
         self.local.version.seq = self.local.version.seq.saturating_add(1);
 
         // Schedule the next refresh after 90 % to 110 % of the interval, so that bots which started

@@ -111,6 +111,23 @@ fn stop_waits_for_slow_storage_beyond_the_drain_timeout() {
 }
 
 #[test]
+fn stop_completes_even_if_a_head_becomes_due_during_every_write() {
+    // A HEAD is refreshed after five minutes, and a drifting clock makes one due much sooner.
+    for (latency, drift_ppm) in [(600 * SECOND, 0), (60 * SECOND, -100_000)] {
+        for mut hosts in [Hosts::founder(), Hosts::pair(), Hosts::fixed(2)] {
+            hosts.net.set_disk_latency(latency);
+            hosts.net.set_drift(at(ANN), drift_ppm);
+            let write = hosts.send(ANN, put("tea", json("hot")));
+            hosts.send(ANN, api::Stop::new());
+
+            hosts.run(4 * latency);
+            assert!(hosts.has_stopped(ANN), "with writes of {latency:?}");
+            assert_eq!(hosts.failure(ANN, write), None);
+        }
+    }
+}
+
+#[test]
 fn immediate_shutdown_fails_held_requests() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
