@@ -178,6 +178,8 @@ CALM_PUT = added(
 )
 CALM_CHANGE = added(event("changed", 301, "b", key="new", value=value(300)))
 LOST_POST = added(post(50))
+# `a` forgets its post at 24 s, so the lost one has the same sequence number.
+REPEATED_NUMBER = LOST_POST | restored("a", since=20, time=45)
 # `b` increments, `a` sees that, and `b` is restored from a backup.
 SEEN_INCREMENT = (
     added(request("increment", 55, "b", result=2), request("increment", 56, result=3))
@@ -280,6 +282,12 @@ PLANTED = [
     ("gap_is_reported", LOST_POST | exited("a", 40, -9)),
     ("gap_is_reported", LOST_POST | exited("a", 60, 0)),
     ("gap_is_reported", LOST_POST | exited("a", 90, -9)),
+    ("gap_is_reported", REPEATED_NUMBER),
+    (
+        "gap_is_reported",
+        REPEATED_NUMBER | added(post(51), post(70), delivered(70)) | exited("a", 60, 0),
+    ),
+    ("gap_is_reported", LOST_POST | restored("a", since=30, time=45) | exited("a", 60, 0)),
     ("no_false_gap", LOST_POST | gap(2)),
     ("no_false_gap", added(event("gap", 600, "b", author="A", count=1))),
     ("post_is_delivered", removed("calm_delivered")),
@@ -408,6 +416,7 @@ ALLOWED = {
     "reader is refused": added(refused("increment", 50, "permission_denied", "r")),
     "lost post is reported": LOST_POST | gap(1),
     "author crashes just after posting": LOST_POST | exited("a", 51, -9),
+    "restored author repeats a number and restarts": REPEATED_NUMBER | exited("a", 60, 0),
     "receiver crashes before delivering": LOST_POST | exited("b", 51, -9),
     "bot leaves while a post waits for a lost one": LOST_POST | leaves_without_post(235),
     "bot leaves while a post waits for a forgotten one": restored("b") | leaves_without_post(235),

@@ -99,12 +99,24 @@ def least_gap(
     # A receiver can crash between storing its cursor and delivering.
     lapses = crashes(history, deliveries[0]["bot"], deliveries[0]["time"], deliveries[1]["time"])
     # An author repeats the sequence numbers that it had not stored, or that its backup lacks.
-    return sum(
-        not overlapping(lapses, post["time"], math.inf)
+    countable = [
+        post
+        for post in confirmed(skipped)
+        if not overlapping(lapses, post["time"], math.inf)
         and not crashes(history, author, post["time"], min(until, stored_at(history, post)))
         and not has_forgotten(history, post, until)
-        for post in confirmed(skipped)
+    ]
+
+    # The backup can also lack numbers that the receiver's cursor has passed. Each of them hides one
+    # post, except in the author's latest run, whose posts have an index as well (P-7.1).
+    repeated = sum(
+        has_forgotten(history, post, until) and not has_forgotten(history, post, since)
+        for post in attempted(of(author, history["publish"]))
+        if post["time"] <= since
     )
+    exits = of(author, history["down"])
+    indexed = sum(not overlapping(exits, post["time"], until) for post in countable)
+    return max(len(countable) - repeated, indexed)
 
 
 def stored_at(history: History, post: Record) -> float:
