@@ -180,6 +180,7 @@ CALM_CHANGE = added(event("changed", 301, "b", key="new", value=value(300)))
 LOST_POST = added(post(50))
 # `a` forgets its post at 24 s, so the lost one has the same sequence number.
 REPEATED_NUMBER = LOST_POST | restored("a", since=20, time=45)
+LOST_BEFORE_RESTART = LOST_POST | exited("a", 60, 0) | added(post(70), delivered(70))
 # `b` increments, `a` sees that, and `b` is restored from a backup.
 SEEN_INCREMENT = (
     added(request("increment", 55, "b", result=2), request("increment", 56, result=3))
@@ -283,11 +284,9 @@ PLANTED = [
     ("gap_is_reported", LOST_POST | exited("a", 60, 0)),
     ("gap_is_reported", LOST_POST | exited("a", 90, -9)),
     ("gap_is_reported", REPEATED_NUMBER),
-    (
-        "gap_is_reported",
-        REPEATED_NUMBER | added(post(51), post(70), delivered(70)) | exited("a", 60, 0),
-    ),
-    ("gap_is_reported", LOST_POST | restored("a", since=30, time=45) | exited("a", 60, 0)),
+    ("gap_is_reported", LOST_BEFORE_RESTART | REPEATED_NUMBER | added(post(51))),
+    ("gap_is_reported", LOST_BEFORE_RESTART | added(post(35)) | restored("a", since=30, time=45)),
+    ("gap_is_reported", LOST_BEFORE_RESTART | added(post(15)) | restored("a", since=14, time=16)),
     ("no_false_gap", LOST_POST | gap(2)),
     ("no_false_gap", added(event("gap", 600, "b", author="A", count=1))),
     ("post_is_delivered", removed("calm_delivered")),
