@@ -677,16 +677,26 @@ impl Execution {
         }
     }
 
-    /// Emits the event for a proposal that has been closed.
+    /// Emits the event for a proposal that has been closed, before its subject's record changes.
     fn report(&mut self, proposal: &ProposalRecord, outcome: ProposalOutcome) {
         let mut proposal = proposal.clone();
         proposal.votes.retain(|key, _| self.state.is_voter(key));
         let tally = self.state.tally(&proposal);
+        let renamed = match &proposal.change {
+            change @ Change::SetRole { key, name, .. }
+                if !name.is_empty() && self.state.is_rename(change) =>
+            {
+                self.state.member(key)
+            }
+            _ => None,
+        };
+
         let decision = Decision {
             proposal,
             outcome,
             tally,
             height: self.height,
+            renamed_from: renamed.map(|member| member.name.clone()),
         };
         self.events
             .push(MembershipEvent::Decided(Box::new(decision)));

@@ -185,6 +185,8 @@ pub struct Decision {
     pub tally: Tally,
     /// The height of the block that closed the proposal.
     pub height: u64,
+    /// If the proposal was to rename a member, the name that the member had until it was closed.
+    pub renamed_from: Option<String>,
 }
 
 /// The rules, members and open proposals of a community after some block of its ledger.

@@ -361,3 +361,19 @@ fn outdated_bot_tells_its_owner_to_upgrade_and_keeps_answering() {
         assert_contains(say(&sim, &bots, "bob", "!what tea").await.concat(), "hot");
     });
 }
+
+#[test]
+fn closed_rename_does_not_read_as_a_promotion() {
+    Sim::run(1, async |sim| {
+        let [teabot] = community(&sim, ["teabot"]).await;
+        for (old, new) in [("teabot", "mugbot"), ("mugbot", "potbot")] {
+            let rename = api::ProposedChange::rename(old, new);
+            teabot.bot.propose(rename, "").await.unwrap();
+            sim.settle().await;
+        }
+
+        let answer = teabot.command("why 1").await;
+        assert_contains(&answer, "): rename bot1");
+        assert_contains(&answer, "(\"teabot\") to \"mugbot\".");
+    });
+}
