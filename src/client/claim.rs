@@ -15,8 +15,8 @@ impl Bot {
     ///
     /// Among the connected members that ask for the same task, one wins. The others wait, and are
     /// told who it was when it has called [`ClaimGuard::done`]. The holder may take as long as it
-    /// needs. If it drops the guard, the next claimant gets the task at once. If it dies, that
-    /// happens after `lease`.
+    /// needs. If it drops the guard, the others bid again: a single one at once, and several
+    /// within a few bidding windows. If it dies, that happens after `lease`.
     ///
     /// Winning takes one round trip to the online members. It takes the whole bidding window if
     /// more than 32 are online, if one of them does not answer, and in this bot's first 15 seconds

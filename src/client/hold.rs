@@ -24,9 +24,9 @@ impl Bot {
     /// Runs `task` on one of the connected members that call this with the same `name`, for example
     /// to keep one connection to a chat service.
     ///
-    /// The others wait. One takes over at once if the holder stops or drops this future. It does so
-    /// after at most `lease` and a [bid](Self::claim) if the holder dies, is cut off, or no longer
-    /// polls this future. A frozen standby can add another `lease`. Ten seconds suit most bots.
+    /// The others wait. One takes over after a [bid](Self::claim) if the holder stops or drops this
+    /// future. That takes up to `lease` longer if the holder dies, is cut off, or no longer polls
+    /// this future. A frozen standby can add another `lease`. Ten seconds suit most bots.
     ///
     /// If this bot loses the hold, the task's future is dropped. If the task fails, its error is
     /// logged. In both cases this bot stands by again after a pause. If the task succeeds, `hold`

@@ -100,7 +100,7 @@ impl Chat {
     /// question to a language model. All bots must pass the same text, or an id.
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
-    /// replied, or after two minutes. Until then, another bot takes over at once if it drops the
+    /// replied, or after two minutes. Until then, another bot takes over if it drops the
     /// responder, and after three seconds if it dies. A private message needs no claim. A reader
     /// gets `Some` if no other bot holds the message after a second, or drops it soon after. A
     /// former member always does.

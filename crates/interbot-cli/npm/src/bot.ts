@@ -219,7 +219,7 @@ export class Bot {
   /**
    * Runs `task` on one of the connected members that call this with the same `name`.
    *
-   * The others wait. One takes over at once if the holder stops, and after at most `leaseMs` and a
+   * The others wait. One takes over shortly if the holder stops, and after at most `leaseMs` and a
    * bid if it dies, is cut off or freezes. Blocking the event loop for more than a third of the
    * lease may count as freezing. A frozen standby can add another lease.
    *

@@ -310,7 +310,7 @@ class Bot:
 
         One of the connected members that ask gets a true claim. The others wait, and get a false
         one when its block has completed; `claim.winner` says who it was. If the block raises an
-        exception, the next claimant takes over at once. If the holder dies, that happens after
+        exception, the next claimant takes over shortly. If the holder dies, that happens after
         `lease` seconds. During a partition each side may have a holder.
         """
         events = self.api.claim(group=group, key=key, lease_ms=millis(lease))
@@ -328,7 +328,7 @@ class Bot:
 
             await bot.hold("discord", run_client)
 
-        The others wait. One takes over at once if the holder stops, and after at most `lease`
+        The others wait. One takes over shortly if the holder stops, and after at most `lease`
         seconds and a bid if it dies, is cut off or freezes. Blocking the event loop for more than a
         third of `lease` may count as freezing. A frozen standby can add another `lease`.
 
