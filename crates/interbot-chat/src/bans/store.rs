@@ -195,6 +195,15 @@ pub(crate) async fn voters(bot: &Bot) -> Result<BTreeSet<BotId>, Error> {
         .collect())
 }
 
+/// Fails with an explanation if this bot has no shared bans because it is not a member.
+pub(crate) async fn require_membership(bot: &Bot) -> Result<(), Error> {
+    if bot.status().await?.is_member {
+        return Ok(());
+    }
+    let message = "this bot is not a member, so it sets no shared bans";
+    Err(Error::new(ErrorKind::NotAMember, message))
+}
+
 /// The shared bans as a bot with one configuration sees them.
 pub(crate) struct BanStore {
     pub(crate) bot: Bot,
@@ -204,6 +213,12 @@ pub(crate) struct BanStore {
 impl BanStore {
     /// Returns the bans whose ids start with `prefix`, oldest first.
     pub(crate) async fn load(&self, prefix: &str) -> Result<Vec<Ban>, Error> {
+        // A former member still has the endorsements, but would never learn that one has ended, and
+        // cannot store an exemption.
+        if !self.bot.status().await?.is_member {
+            return Ok(Vec::new());
+        }
+
         let voters = voters(&self.bot).await?;
         let now = self.bot.now().await?.wall;
         let exemptions = self.own(self.exemptions().scan(prefix)).await?;
@@ -322,6 +337,8 @@ impl BanStore {
         mask: &Mask,
         scope: Option<&Scope>,
     ) -> Result<Vec<Ban>, Error> {
+        require_membership(&self.bot).await?;
+
         let mut ids: Vec<String> = self
             .load("")
             .await?
@@ -422,6 +439,9 @@ impl BanStore {
 
     /// Deletes the exemptions whose bans have ended.
     pub(crate) async fn prune(&self) -> Result<(), Error> {
+        // A former member sees no bans, but needs its exemptions if it returns.
+        require_membership(&self.bot).await?;
+
         for key in self.own(self.exemptions().scan("")).await?.keys() {
             // The key of a lift has a `/` after the ban's id. Any other key is just the id.
             let lifted = key.split_once('/').map(|(id, _)| id);

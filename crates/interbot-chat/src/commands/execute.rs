@@ -11,7 +11,7 @@ use interbot::api::Error;
 
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
-use crate::bans::{BanRequest, Scope};
+use crate::bans::{BanRequest, Scope, require_membership};
 use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key, fold};
 use crate::message::Message;
 use crate::session::Chat;
@@ -277,6 +277,7 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
 }
 
 async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Error> {
+    require_membership(chat.bot()).await?;
     let mut bans = chat.bans().await?;
     let now = chat.bot().now().await?.wall;
 

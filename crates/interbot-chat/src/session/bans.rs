@@ -251,6 +251,10 @@ impl Chat {
             };
             // After a change of the settings there are no bans until the next reload.
             let Some(bans) = bans else { continue };
+            // The bans of a former member have ended only for itself.
+            if !self.bot().status().await?.is_member {
+                continue;
+            }
 
             let mut has_announced = false;
             for channel in channels {

@@ -278,7 +278,7 @@ impl Chat {
         );
     }
 
-    /// Returns all bans that a member has endorsed, oldest first.
+    /// Returns all bans that a member has endorsed, oldest first. A former member has none.
     ///
     /// # Errors
     ///
@@ -306,7 +306,8 @@ impl Chat {
     ///
     /// # Errors
     ///
-    /// Returns [`ErrorKind::NotFound`] if no member has endorsed such a ban.
+    /// Returns [`ErrorKind::NotFound`] if no member has endorsed such a ban, and another error if
+    /// this bot is a reader or not a member.
     pub async fn unban(&self, mask: &Mask, scope: Option<&Scope>) -> Result<Vec<Ban>, Error> {
         let result = self.ban_store().remove(mask, scope).await;
         self.state().wake_bans.raise();

@@ -556,3 +556,38 @@ fn only_managed_bans_are_removed_and_operators_are_not_fought() {
         );
     });
 }
+
+#[test]
+fn former_member_removes_its_bans_and_sets_none_again() {
+    for is_removed in [false, true] {
+        Sim::run(1, async |sim| {
+            let bots = community(&sim, NAMES).await;
+            let former = &bots[2];
+            endorse(&sim, &bots[..2], &["troll!*@*"]).await;
+            report_list(former, &[("troll!*@*", true)], None);
+            assert_eq!(former.banned(), ["troll!*@*"]);
+
+            if is_removed {
+                bots[0].command("remove potbot").await;
+                bots[1].command("remove potbot").await;
+            } else {
+                former.command("leave").await;
+            }
+            sim.sleep(seconds(60)).await;
+            assert_eq!(former.banned(), NONE);
+            assert_eq!(bots[0].banned(), ["troll!*@*"]);
+            assert!(!former.texts().concat().contains("has ended"));
+
+            sim.crash(&former.bot);
+            let former = ChatBot::open(&sim, &sim.restart(&former.bot).await, "potbot");
+            sim.sleep(seconds(60)).await;
+            assert_eq!(former.banned(), NONE);
+            for command in ["bans", "ban remove troll"] {
+                assert_eq!(
+                    former.command(command).await,
+                    "This bot is not a member, so it sets no shared bans."
+                );
+            }
+        });
+    }
+}
