@@ -36,7 +36,9 @@ pub use bans::{
     ShareReport,
 };
 pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
-pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
+pub use facts::{
+    Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key, RevertReport,
+};
 pub use karma::Karma;
 pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role, Sender};
 pub use migration::{last_listener_warning, migration_failure, migration_notice};

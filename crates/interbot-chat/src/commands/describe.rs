@@ -1,4 +1,4 @@
-//! Sentences about errors, bans and proposals.
+//! Sentences about errors, factoids, bans and proposals.
 //!
 //! Names and reasons come from other bots. They are quoted and escaped, so that they cannot pass
 //! for a part of the sentence.
@@ -12,7 +12,14 @@ use interbot::api::{
 };
 
 use crate::bans::Ban;
+use crate::facts::RevertReport;
 use crate::text;
+
+/// The maximum total length of the keys that the report of a revert names. With the sentences
+/// around them, they fit into an answer in a channel.
+const MAX_REVERT_KEYS_LEN: usize = 900;
+/// The length at which a key in that report is cut.
+const MAX_REVERT_KEY_LEN: usize = 80;
 
 /// Turns the message and the hint into sentences.
 pub(crate) fn error(error: &Error) -> String {
@@ -39,6 +46,43 @@ pub(crate) fn bot(bot: &NamedBot) -> String {
         "" => bot.id.short(),
         name => format!("{name:?} ({})", bot.id.short()),
     }
+}
+
+/// Describes the revert of the changes of `user`, and names the keys that it has not restored.
+pub(crate) fn revert(user: &str, report: &RevertReport) -> String {
+    let count = text::count(report.restored.len() + report.forgotten.len(), "factoid");
+    let mut sentences = vec![format!("Reverted {count} that {user} had changed.")];
+
+    let mut lists = vec![
+        ("Forgotten, as no earlier text was found", &report.forgotten),
+        ("Skipped, as locked", &report.locked),
+        (
+            "Skipped, as changed by another user since",
+            &report.superseded,
+        ),
+        (
+            "Still forgotten, as no earlier text was found",
+            &report.still_forgotten,
+        ),
+    ];
+    lists.retain(|(_, keys)| !keys.is_empty());
+
+    // The vandal has chosen the keys, so each list gets only its share of the answer.
+    for (label, keys) in &lists {
+        let names = keys
+            .iter()
+            .map(|key| format!("`{}`", text::excerpt(&key.to_string(), MAX_REVERT_KEY_LEN)));
+        let mut len = 0;
+        let fitting = names.clone().take_while(|name| {
+            len += name.len() + ", ".len();
+            len <= MAX_REVERT_KEYS_LEN / lists.len()
+        });
+        sentences.push(format!(
+            "{label}: {}.",
+            text::list(names, fitting.count(), ", ")
+        ));
+    }
+    sentences.join(" ")
 }
 
 /// Returns `permanent`, or the remaining time such as `30d`.

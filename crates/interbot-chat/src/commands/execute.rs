@@ -17,7 +17,7 @@ use crate::message::Message;
 use crate::session::Chat;
 use crate::{invalid, text};
 
-const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of keys or scores in a list.
 const MAX_LISTED: usize = 20;
 /// The length of a text that is quoted in a confirmation.
@@ -69,11 +69,7 @@ pub(crate) async fn execute(
             format!("Unlocked `{key}`.")
         }
         Command::Revert(user) => {
-            let keys = facts.revert(&user, REVERT_PERIOD, nick).await?;
-            format!(
-                "Reverted {} that {user} had changed.",
-                text::count(keys.len(), "factoid")
-            )
+            describe::revert(&user, &facts.revert(&user, REVERT_PERIOD, nick).await?)
         }
 
         // Karma.

@@ -1,17 +1,14 @@
-//! Operations on many factoids: importing them, and reverting a vandal's changes.
+//! Imports many factoids at once.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use futures_util::TryStreamExt;
-use interbot::UnixMillis;
 use interbot::api::{self, Error, Json, WriteMode};
 use interbot::client::Bot;
 use serde::{Deserialize, Serialize};
 
-use super::{Fact, FactVersion, Facts, Key, KeyScope, MAX_NICK_LEN, NAMESPACE, fold};
+use super::{Fact, Facts, KeyScope, NAMESPACE, fold};
 use crate::import::Rejection;
-use crate::{invalid, text};
+use crate::invalid;
 
 /// The maximum number of entries in an `api::PutBatch`.
 const BATCH_LEN: usize = 1_000;
@@ -146,80 +143,4 @@ impl Facts {
             .await?;
         Ok(report)
     }
-
-    /// Undoes what the chat user `user` has done within the last `period`, on behalf of the user
-    /// `by`. Returns the keys that were changed.
-    ///
-    /// A factoid that is locked, or that another user has changed since, is left as it is. One for
-    /// which this bot has no earlier version is forgotten.
-    pub async fn revert(&self, user: &str, period: Duration, by: &str) -> Result<Vec<Key>, Error> {
-        let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
-        let since = UnixMillis(self.bot.now().await?.wall.0.saturating_sub(period));
-        let user = fold(&text::excerpt(user, MAX_NICK_LEN));
-
-        let mut reverted = Vec::new();
-        let mut entries = self.scan();
-        while let Some(current) = entries.try_next().await? {
-            if current.locked || !involves(&current, &user) || current.changed_at < Some(since) {
-                continue;
-            }
-
-            let key: Key = current.key.parse()?;
-            let earlier = before_changes_by(self.history(&key).await?, &user, since);
-            if earlier.as_ref().map_or("", |fact| &fact.text) != current.text {
-                self.restore(&key, earlier, by).await?;
-                reverted.push(key);
-            }
-        }
-        Ok(reverted)
-    }
-}
-
-/// Returns `true` if `user`, a case-folded nickname, has written or last edited `fact`.
-fn involves(fact: &Fact, user: &str) -> bool {
-    let mut names = fact.editor.iter().chain([&fact.by]);
-    names.any(|name| fold(name) == user)
-}
-
-/// Returns the factoid as it was before the changes that `user` has made from the time `since`, or
-/// `None` if it did not exist. `history` starts with the current version, and `user` is
-/// case-folded.
-fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -> Option<Fact> {
-    // A version is unwanted if it is recent, and the user has made it or has written its text. A
-    // factoid's own date is used, because an import or a move keeps it. One from another bot's
-    // database has none, and so is never recent. A version that forgot the factoid has only the
-    // date of its write.
-    let is_unwanted = |version: &FactVersion| {
-        let fact = version.fact.as_ref();
-        let changed_at = match fact {
-            Some(fact) => fact.changed_at,
-            None => Some(version.written_at),
-        };
-        changed_at >= Some(since)
-            && (fold(&version.user) == user || fact.is_some_and(|fact| involves(fact, user)))
-    };
-
-    let mut history = history.into_iter();
-    while let Some(version) = history.next() {
-        if !is_unwanted(&version) {
-            return version.fact;
-        }
-
-        // If this version restores a text of the user, whoever restored it has rejected the
-        // versions in between. They must not return, so continue where the text was first written.
-        let is_original = |it: &FactVersion| {
-            let (Some(old), Some(new)) = (&it.fact, &version.fact) else {
-                return false;
-            };
-            // `editor` is set if a version restores, locks or unlocks an earlier text, and is
-            // `None` in the version that wrote the text.
-            let restores_users_text = fold(&new.by) == user && new.editor.is_some();
-            restores_users_text && old.editor.is_none() && old.text == new.text && old.by == new.by
-        };
-        // The original is not skipped. It is examined next, and stays if it is older than `since`.
-        if let Some(distance) = history.as_slice().iter().position(is_original) {
-            history.by_ref().take(distance).for_each(drop);
-        }
-    }
-    None
 }

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod key;
+mod revert;
 
 use std::future::ready;
 use std::time::Duration;
@@ -16,6 +17,8 @@ pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport};
 pub use key::{InvalidKey, Key};
 pub(crate) use key::{KeyScope, fold};
+pub use revert::RevertReport;
+pub(crate) use revert::{Confidence, Revert};
 
 use crate::{invalid, text, well_typed};
 
@@ -124,6 +127,21 @@ impl Fact {
     fn unless_forgotten(self) -> Option<Self> {
         (!self.text.is_empty()).then_some(self)
     }
+
+    /// Returns `true` if an undo or a revert has forgotten the factoid.
+    fn is_forgotten_by_undo(&self) -> bool {
+        self.text.is_empty() && self.editor.is_some()
+    }
+
+    /// Returns the user whose undo or revert has led to this text, if any.
+    fn restored_by<'a>(&'a self, history: &'a [FactVersion]) -> Option<&'a str> {
+        // Locking and unlocking set `editor` too, but keep `changed_at`. So the oldest version with
+        // this text and time is the one that wrote or restored the text.
+        let mut facts = history.iter().filter_map(|version| version.fact.as_ref());
+        let origin = facts.rfind(|it| it.text == self.text && it.changed_at == self.changed_at);
+        let origin = origin.unwrap_or(self);
+        origin.editor.as_deref().filter(|_| !origin.locked)
+    }
 }
 
 /// The community's factoids. For each key, the last writer wins.
@@ -162,9 +180,14 @@ impl Facts {
 
     /// Returns the factoid of `key` without following an alias, or `None` if there is none.
     pub async fn get(&self, key: &Key) -> Result<Option<Fact>, Error> {
+        Ok(self.stored(key).await?.and_then(Fact::unless_forgotten))
+    }
+
+    /// Like [`get`](Self::get), but returns a forgotten factoid too.
+    async fn stored(&self, key: &Key) -> Result<Option<Fact>, Error> {
         match self.map.get(&self.scope.stored(key)).await {
             Err(error) if error.kind == ErrorKind::InvalidValue => Ok(None),
-            fact => Ok(fact?.and_then(|fact| fact.validated(key.folded())?.unless_forgotten())),
+            fact => Ok(fact?.and_then(|fact| fact.validated(key.folded()))),
         }
     }
 
@@ -264,30 +287,48 @@ impl Facts {
     ///
     /// # Errors
     ///
-    /// Returns an error if the version is not known, or the factoid is locked.
+    /// Returns an error if the version is not known, or the factoid is locked. Without a `version`,
+    /// it also does if the current text is itself the result of an undo or a revert.
     pub async fn undo(
         &self,
         key: &Key,
         version: Option<usize>,
         by: &str,
     ) -> Result<Option<Fact>, Error> {
+        let fact = self.undo_target(key, version).await?;
+        self.restore(key, fact.clone(), by).await?;
+        Ok(fact)
+    }
+
+    /// Returns the version that [`undo`](Self::undo) would restore.
+    pub(crate) async fn undo_target(
+        &self,
+        key: &Key,
+        version: Option<usize>,
+    ) -> Result<Option<Fact>, Error> {
+        // In this order, an undo that arrives between the two reads is repeated, and not reversed.
+        let current = self.stored(key).await?;
         let history = self.history(key).await?;
-        let current = self.get(key).await?.map(|fact| fact.text);
+
+        // Two users who react to the same vandalism must not bring it back.
+        if version.is_none()
+            && let Some(user) = current.as_ref().and_then(|it| it.restored_by(&history))
+        {
+            let message = format!("the last change of `{key}` has already been undone by {user}");
+            let hint = "`history KEY` lists the versions, and `undo KEY #VERSION` restores one";
+            return Err(Error::new(ErrorKind::InvalidState, message).with_hint(hint));
+        }
+
+        let text = current.and_then(Fact::unless_forgotten).map(|it| it.text);
         let target = match version {
             Some(index) => history.get(index),
             None => history
                 .iter()
-                .find(|it| it.fact.as_ref().map(|fact| &fact.text) != current.as_ref()),
+                .find(|it| it.fact.as_ref().map(|fact| &fact.text) != text.as_ref()),
         };
-
         let message = format!("this bot has no such earlier version of `{key}`");
-        let fact = target
-            .ok_or_else(|| Error::new(ErrorKind::NotFound, message))?
-            .fact
-            .clone();
-
-        self.restore(key, fact.clone(), by).await?;
-        Ok(fact)
+        let target = target.ok_or_else(|| Error::new(ErrorKind::NotFound, message))?;
+        Ok(target.fact.clone())
     }
 
     /// Returns at most `limit` factoids whose key or text contains `query` in any case, matches in
@@ -325,13 +366,10 @@ impl Facts {
 
     /// Makes `fact` the current version again for the chat user `by`. `None` forgets the factoid.
     async fn restore(&self, key: &Key, fact: Option<Fact>, by: &str) -> Result<(), Error> {
-        let fact = match fact {
-            Some(fact) => Fact {
-                locked: false,
-                editor: Some(by.into()),
-                ..fact
-            },
-            None => Fact::new(key.to_string(), "", by),
+        let fact = Fact {
+            locked: false,
+            editor: Some(by.into()),
+            ..fact.unwrap_or_else(|| Fact::new(key.to_string(), "", by))
         };
         self.replace(key, fact).await.map(drop)
     }

@@ -154,7 +154,7 @@ impl Chat {
     }
 
     /// Waits for other bots' claims: for `time` on fast links, and longer on slow ones.
-    async fn yield_for(&self, time: Duration) -> Result<(), Error> {
+    pub(super) async fn yield_for(&self, time: Duration) -> Result<(), Error> {
         self.bot().sleep(time + self.claim_delay().await?).await
     }
 

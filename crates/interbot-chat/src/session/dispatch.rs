@@ -10,8 +10,9 @@ use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, Claim, MessageTask, Outcome, RETENTION, Stage};
 use super::nicks::is_own_or_marked;
 use super::outbox::{Item, Priority};
+use super::versions::Prepared;
 use super::visitors::{Cost, VisitorId};
-use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
+use crate::commands::{Command, Invocation, Reply, ReplyStyle, describe};
 use crate::config::Config;
 use crate::facts::{Fact, fold};
 use crate::message::{Event, Line, Message, Role};
@@ -153,10 +154,14 @@ impl Chat {
         // Parse the command, and charge it to a visitor's daily limits. A refusal is not returned
         // yet: like any other error, it becomes the reply below.
         let command = self.admit(now, &invocation, &message).await;
+        let is_admitted = command.is_ok();
+        let command = async { self.prepare(command?, &message, task.as_ref()).await }.await;
+        let is_left_to_others = is_admitted && command.is_err();
+
         let mut responder = Responder::new(self, message.clone(), CLAIM_TIMEOUT);
         // This delays the error, so that a bot that has the command can reply first.
         responder.is_unknown_command = invocation.is_unknown();
-        let has_effect = command.as_ref().is_ok_and(Command::has_effect);
+        let has_effect = command.as_ref().is_ok_and(Prepared::has_effect);
         // If another bot executes the command, it also gives the reply.
         if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
             return Ok(());
@@ -166,7 +171,7 @@ impl Chat {
         // that is claimed as `Stage::Error` yields to another bot's answer.
         let result = async {
             self.bot()
-                .timeout(COMMAND_TIMEOUT, commands::execute(self, &message, command?))
+                .timeout(COMMAND_TIMEOUT, command?.execute(self, &message))
                 .await?
         };
         let (reply, stage) = match result.await {
@@ -181,8 +186,10 @@ impl Chat {
             // This bot is stopping. Dropping its claim lets another bot answer.
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
             Err(mut error) => {
-                // Another bot may have other limits or, for an observed message, other plugins.
-                let may_differ = message.serial.is_some()
+                // Another bot may have other versions of a factoid, other limits or, for an
+                // observed message, other plugins.
+                let may_differ = is_left_to_others
+                    || message.serial.is_some()
                     || matches!(
                         error.kind,
                         ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied

@@ -28,6 +28,7 @@ mod notices;
 mod offers;
 mod once;
 mod outbox;
+mod versions;
 mod visitors;
 
 use std::collections::BTreeMap;

@@ -239,10 +239,9 @@ fn visitor_cannot_erase_or_fill_the_collection_and_is_reverted() {
             ["Learned `tea`."]
         );
 
-        assert_eq!(
-            bots[1].ask_as("olga", Role::Trusted, "revert EVE").await,
-            "Reverted 30 factoids that EVE had changed."
-        );
+        let answer = bots[1].ask_as("olga", Role::Trusted, "revert EVE").await;
+        assert_contains(&answer, "Reverted 30 factoids that EVE had changed.");
+        assert_eq!(answer.matches("`new").count(), 20, "{answer}");
         assert_eq!(
             (count("old").await, count("new").await, count("tea").await),
             (15, 0, 1)

@@ -11,3 +11,4 @@ mod once;
 mod owners;
 mod plugin;
 mod support;
+mod versions;

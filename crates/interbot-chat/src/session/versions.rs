@@ -1,0 +1,163 @@
+//! Leaves `history`, `undo` and `revert` to the bots that have a factoid's earlier versions.
+//!
+//! Those versions are not replicated: a bot that is new or was offline lacks some, and cannot tell
+//! which. Only the bot that has stored a change is sure to have the version which that replaced.
+//! So the less a bot knows, the longer it waits for the others.
+
+use std::time::Duration;
+
+use interbot::api::{Error, MemberStatus};
+
+use super::Chat;
+use super::claim::{CLAIM_TIMEOUT, HEAD_START, MessageTask, Stage, Task};
+use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
+use crate::facts::{Confidence, FactVersion, Revert};
+use crate::message::Message;
+
+/// The head start of each [`Rank`] over the next. Even the last bids before a bot with an error.
+const RANK_INTERVAL: Duration = Duration::from_millis(600);
+
+/// A bot's place in the order of bidding.
+#[derive(Clone, Copy)]
+enum Rank {
+    First,
+    Second,
+    Third,
+    Last,
+}
+
+/// A command that is ready to be claimed and executed.
+#[expect(clippy::large_enum_variant, reason = "only ever a local variable")]
+pub(super) enum Prepared {
+    Command(Command),
+    /// A revert in which the other bots of the channel take part.
+    SharedRevert {
+        user: String,
+        revert: Revert,
+    },
+}
+
+impl Prepared {
+    pub(super) fn has_effect(&self) -> bool {
+        match self {
+            Self::Command(command) => command.has_effect(),
+            Self::SharedRevert { .. } => true,
+        }
+    }
+
+    pub(super) async fn execute(self, chat: &Chat, message: &Message) -> Result<Reply, Error> {
+        match self {
+            Self::Command(command) => commands::execute(chat, message, command).await,
+            Self::SharedRevert { user, revert } => {
+                chat.restore_in_rounds(&revert).await?;
+                Ok(describe::revert(&user, &revert.finish().await?).into())
+            }
+        }
+    }
+}
+
+impl Chat {
+    /// Waits for the bots that may have better versions for `command`. An error means that this bot
+    /// cannot execute it, although another may. `task` is `None` if it is for this bot alone.
+    pub(super) async fn prepare(
+        &self,
+        command: Command,
+        message: &Message,
+        task: Option<&MessageTask>,
+    ) -> Result<Prepared, Error> {
+        let Some(task) = task else {
+            return Ok(Prepared::Command(command));
+        };
+        let facts = self.facts(message);
+
+        match &command {
+            Command::History(key) => {
+                let history = facts.history(key).await?;
+                self.wait_for_turn(self.rank(&history)).await?;
+            }
+            Command::Undo { key, version } => {
+                facts.undo_target(key, *version).await?;
+                let history = facts.history(key).await?;
+                let rank = match version {
+                    // The number comes from the bot that has answered `history`.
+                    Some(_) => self.rank(&history),
+                    None if self.has_stored_current(&history) => Rank::First,
+                    None => Rank::Third,
+                };
+                self.wait_for_turn(rank).await?;
+            }
+            // No bot need have the versions of all factoids, so each restores what it can. Only the
+            // claim's winner forgets the rest, and answers.
+            Command::Revert(user) => {
+                let revert = Revert::plan(&facts, user, REVERT_PERIOD, &message.nick).await?;
+                self.spawn(
+                    self.clone()
+                        .assist(task.main_task().clone(), revert.clone()),
+                );
+                let user = user.clone();
+                return Ok(Prepared::SharedRevert { user, revert });
+            }
+            _ => {}
+        }
+        Ok(Prepared::Command(command))
+    }
+
+    /// Ranks this bot by its `history` of a factoid, of which a channel is shown three versions.
+    fn rank(&self, history: &[FactVersion]) -> Rank {
+        match history.len() {
+            3.. if self.has_stored_current(history) => Rank::First,
+            3.. => Rank::Second,
+            2 => Rank::Third,
+            _ => Rank::Last,
+        }
+    }
+
+    fn has_stored_current(&self, history: &[FactVersion]) -> bool {
+        history
+            .first()
+            .is_some_and(|it| it.bot.id == self.bot().id())
+    }
+
+    async fn wait_for_turn(&self, mut rank: Rank) -> Result<(), Error> {
+        let status = self.bot().status().await?;
+        if status.links == 0 {
+            return Ok(());
+        }
+
+        // A reader cannot claim, so a bot that came after it would answer as well.
+        if status.status == Some(MemberStatus::Reader) {
+            rank = Rank::Last;
+        }
+        for _ in 0..rank as u8 {
+            self.yield_for(RANK_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes part in a revert once another bot has won it. That bot has made its plan by then, so
+    /// its answer includes what this one restores.
+    async fn assist(self, task: Task, revert: Revert) -> Result<(), Error> {
+        let taken = self.bot().timeout(CLAIM_TIMEOUT, task.taken(Stage::Run));
+        if let Ok(Ok(())) = taken.await {
+            self.restore_in_rounds(&revert).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores the versions of which this bot is certain, and then those that are probably right.
+    async fn restore_in_rounds(&self, revert: &Revert) -> Result<(), Error> {
+        for confidence in [Confidence::Certain, Confidence::Probable] {
+            revert.apply(confidence).await?;
+
+            // A round lasts for as long as the other bots make progress.
+            let mut previous = usize::MAX;
+            let mut remaining = revert.remaining().await?;
+            while (1..previous).contains(&remaining) {
+                self.yield_for(HEAD_START).await?;
+                previous = remaining;
+                remaining = revert.remaining().await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,251 @@
+//! `history`, `undo` and `revert` among bots that have received different versions of a factoid.
+
+use std::time::Duration;
+
+use interbot::api::{self, InvitedRole};
+use interbot::sim::Sim;
+use interbot_chat::{Facts, Message, Role};
+
+use crate::support::{CHANNEL, ChatBot, assert_contains, community, seconds, visible};
+
+async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
+    let invite = api::Invite::new().with_role(role);
+    let invitation = voter.bot.request(invite).await.unwrap();
+    let bot = ChatBot::open(sim, &sim.join(name, invitation).await, name);
+    sim.sleep(seconds(30)).await;
+    bot
+}
+
+/// Lets cleo teach `key` through `bot`, and eve overwrite it.
+async fn vandalise(bot: &ChatBot, key: &str) {
+    bot.ask("cleo", &format!("learn {key} = good")).await;
+    bot.ask("eve", &format!("learn {key} = spam")).await;
+}
+
+/// Returns a bot that has the good text of `tea`, and one that has joined after the vandalism.
+async fn old_and_new_bot(sim: &Sim) -> [ChatBot; 2] {
+    let [old] = community(sim, ["old"]).await;
+    vandalise(&old, "tea").await;
+    let new = admit(sim, &old, "new", InvitedRole::Learner).await;
+    [old, new]
+}
+
+/// Passes a trusted user's message to `bots` in turn, and returns all their answers.
+async fn say_in_turn(sim: &Sim, bots: &[&ChatBot], nick: &str, text: &str) -> Vec<String> {
+    let known: Vec<_> = bots.iter().map(|bot| bot.lines().len()).collect();
+    for bot in bots {
+        let message = Message::in_channel(CHANNEL, nick, text).with_role(Role::Trusted);
+        bot.chat.handle_message(message);
+        sim.sleep(Duration::from_millis(200)).await;
+    }
+    sim.sleep(seconds(15)).await;
+
+    let answers = bots.iter().zip(known);
+    let lines = answers.flat_map(|(bot, known)| bot.lines().split_off(known));
+    lines.map(visible).collect()
+}
+
+/// Returns the text of a factoid, which is empty if there is none.
+async fn text(bot: &ChatBot, key: &str) -> String {
+    let fact = Facts::new(&bot.bot).get(&key.parse().unwrap()).await;
+    fact.unwrap().map(|fact| fact.text).unwrap_or_default()
+}
+
+#[test]
+fn new_bot_leaves_a_command_to_one_that_has_the_earlier_version() {
+    for (command, expected) in [
+        ("!undo tea", "Restored `tea` to \"good\" by cleo."),
+        ("!undo tea #2", "Restored `tea` to \"good\" by cleo."),
+        ("!revert eve", "Reverted 1 factoid that eve had changed."),
+    ] {
+        Sim::run(1, async |sim| {
+            let [old, new] = old_and_new_bot(&sim).await;
+            let answers = say_in_turn(&sim, &[&new, &old], "dan", command).await;
+            assert_eq!(answers, [expected]);
+            assert_eq!(text(&new, "tea").await, "good");
+        });
+    }
+}
+
+#[test]
+fn bot_that_was_offline_does_not_restore_an_outdated_version() {
+    for command in ["!undo tea", "!undo tea #2", "!revert eve"] {
+        Sim::run(1, async |sim| {
+            let [online, offline] = community(&sim, ["online", "offline"]).await;
+            online.ask("ann", "learn tea = ancient").await;
+            online.ask("ann", "learn tea = outdated").await;
+            sim.stop(&offline.bot).await;
+            vandalise(&online, "tea").await;
+            sim.sleep(seconds(600)).await;
+            let offline = ChatBot::open(&sim, &sim.restart(&offline.bot).await, "offline");
+            sim.sleep(seconds(60)).await;
+            assert_contains(offline.command("history tea").await, "#2: \"outdated\"");
+
+            let answers = say_in_turn(&sim, &[&offline, &online], "dan", command).await;
+            assert_eq!(answers.len(), 1, "{answers:?}");
+            assert_eq!(text(&offline, "tea").await, "good", "{command}");
+        });
+    }
+}
+
+#[test]
+fn any_bot_with_the_earlier_version_stands_in_for_the_one_that_stored_the_change() {
+    for command in ["!undo tea", "!revert eve"] {
+        Sim::run(1, async |sim| {
+            let [author] = community(&sim, ["author"]).await;
+            let old = admit(&sim, &author, "old", InvitedRole::Learner).await;
+            vandalise(&author, "tea").await;
+            let new = admit(&sim, &author, "new", InvitedRole::Learner).await;
+
+            let answers = say_in_turn(&sim, &[&new, &old], "dan", command).await;
+            assert_eq!(answers.len(), 1, "{answers:?}");
+            assert_eq!(text(&new, "tea").await, "good", "{command}");
+        });
+    }
+}
+
+#[test]
+fn history_comes_from_the_bot_with_more_versions() {
+    Sim::run(1, async |sim| {
+        let [old, new] = old_and_new_bot(&sim).await;
+        let lines = say_in_turn(&sim, &[&new, &old], "dan", "!history tea").await;
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert_contains(&lines[1], "#2: \"good\"");
+
+        new.ask("eve", "forget tea").await;
+        let lines = say_in_turn(&sim, &[&new, &old], "dan", "!history tea").await;
+        assert_eq!(lines.len(), 3, "{lines:?}");
+        assert_contains(&lines[2], "#3: \"good\"");
+    });
+}
+
+#[test]
+fn reader_with_more_versions_causes_no_second_answer() {
+    Sim::run(1, async |sim| {
+        let [author] = community(&sim, ["author"]).await;
+        let reader = admit(&sim, &author, "reader", InvitedRole::Reader).await;
+        author.ask("ann", "learn tea = ancient").await;
+        vandalise(&author, "tea").await;
+        let new = admit(&sim, &author, "new", InvitedRole::Learner).await;
+
+        let lines = say_in_turn(&sim, &[&reader, &new], "dan", "!history tea").await;
+        assert_eq!(lines.len(), 1, "{lines:?}");
+    });
+}
+
+#[test]
+fn revert_combines_the_versions_of_several_bots() {
+    Sim::run(1, async |sim| {
+        let [old, new] = old_and_new_bot(&sim).await;
+        sim.crash(&old.bot);
+        vandalise(&new, "milk").await;
+        new.ask("eve", "learn pills = spam").await;
+        sim.sleep(seconds(600)).await;
+        let old = ChatBot::open(&sim, &sim.restart(&old.bot).await, "old");
+        sim.sleep(seconds(60)).await;
+
+        assert_eq!(
+            say_in_turn(&sim, &[&new, &old], "dan", "!revert eve").await,
+            ["Reverted 3 factoids that eve had changed. \
+              Forgotten, as no earlier text was found: `pills`."]
+        );
+        for (key, expected) in [("tea", "good"), ("milk", "good"), ("pills", "")] {
+            assert_eq!(text(&old, key).await, expected);
+        }
+    });
+}
+
+#[test]
+fn second_revert_restores_what_a_new_bot_has_forgotten() {
+    Sim::run(1, async |sim| {
+        let [old, new] = old_and_new_bot(&sim).await;
+        assert_contains(new.command("revert eve").await, "found: `tea`.");
+        assert_eq!(text(&old, "tea").await, "");
+
+        assert_eq!(
+            say_in_turn(&sim, &[&new, &old], "dan", "!revert eve").await,
+            ["Reverted 1 factoid that eve had changed."]
+        );
+        assert_eq!(text(&new, "tea").await, "good");
+    });
+}
+
+#[test]
+fn revert_is_finished_by_another_bot_if_the_first_dies() {
+    Sim::run(1, async |sim| {
+        let [old, new] = old_and_new_bot(&sim).await;
+        old.ask("eve", "learn pills = spam").await;
+        let crash = async {
+            sim.sleep(Duration::from_millis(700)).await;
+            sim.crash(&new.bot);
+        };
+        let bots = [&new, &old];
+        let revert = say_in_turn(&sim, &bots, "dan", "!revert eve");
+        let (answers, ()) = futures_util::future::join(revert, crash).await;
+
+        assert_eq!(answers.len(), 1, "{answers:?}");
+        assert_contains(&answers[0], "Reverted 2 factoids");
+        assert_eq!(text(&old, "tea").await, "good");
+    });
+}
+
+#[test]
+fn revert_names_the_keys_that_it_skips() {
+    Sim::run(1, async |sim| {
+        let [old] = community(&sim, ["old"]).await;
+        old.ask("cleo", "learn sugar = good").await;
+        old.ask("eve", "forget sugar").await;
+        let new = admit(&sim, &old, "new", InvitedRole::Learner).await;
+        for key in ["tea", "milk", "repaired"] {
+            vandalise(&new, key).await;
+        }
+        new.command("lock tea").await;
+        new.ask("mallory", "learn milk = more spam").await;
+        new.ask("cleo", "undo repaired").await;
+
+        assert_eq!(
+            new.command("revert eve").await,
+            "Reverted 0 factoids that eve had changed. Skipped, as locked: `tea`. \
+             Skipped, as changed by another user since: `milk`. \
+             Still forgotten, as no earlier text was found: `sugar`."
+        );
+    });
+}
+
+#[test]
+fn second_undo_does_not_bring_the_vandalism_back() {
+    Sim::run(1, async |sim| {
+        let [old, new] = old_and_new_bot(&sim).await;
+        old.ask("ann", "learn pills = bitter").await;
+        old.ask("ann", "forget pills").await;
+        old.ask("eve", "learn pills = spam").await;
+        old.command("lock tea").await;
+        old.command("unlock tea").await;
+
+        for (key, expected) in [("tea", "good"), ("pills", "")] {
+            let command = format!("!undo {key}");
+            say_in_turn(&sim, &[&old, &new], "cleo", &command).await;
+            let answers = say_in_turn(&sim, &[&new, &old], "dan", &command).await;
+            assert_eq!(answers.len(), 1, "{answers:?}");
+            assert_contains(&answers[0], "has already been undone by cleo");
+            assert_eq!(text(&old, key).await, expected);
+        }
+        assert_contains(old.ask("dan", "undo tea #2").await, "to \"spam\"");
+    });
+}
+
+#[test]
+fn many_long_keys_do_not_push_a_skipped_one_out_of_the_answer() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        for number in 0..25 {
+            let key = format!("{number}{}", "x".repeat(400));
+            bot.ask("eve", &format!("learn {key} = spam")).await;
+        }
+        vandalise(&bot, "tea").await;
+        bot.command("lock tea").await;
+
+        let lines = say_in_turn(&sim, &[&bot], "dan", "!revert eve").await;
+        assert_contains(lines.join(" "), "and 20 more. Skipped, as locked: `tea`.");
+    });
+}
