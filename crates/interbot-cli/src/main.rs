@@ -22,6 +22,7 @@ mod config;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod demo;
+mod diagnostics;
 mod doctor;
 mod error;
 mod http;
@@ -34,34 +35,23 @@ mod systemd;
 mod transfer;
 mod verbs;
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use tokio::runtime::Builder;
-use tracing_subscriber::EnvFilter;
 
 use crate::cli::Cli;
+use crate::diagnostics::Diagnostics;
 use crate::error::{Context, Result};
-
-/// What is logged without `RUST_LOG`. iroh's sockets report errors even during an ordinary restart,
-/// and the plugins would pass those on to the bot's owner.
-const DEFAULT_LOG_FILTER: &str = "error,iroh::socket=off";
 
 fn main() -> ExitCode {
     let cli = Cli::from_arguments();
     let output = cli.output();
 
-    let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
-        Ok(directives) if !directives.is_empty() => EnvFilter::new(directives),
-        _ => EnvFilter::new(DEFAULT_LOG_FILTER),
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr)
-        .init();
+    let diagnostics = Diagnostics::start();
+    let result = execute(cli);
+    diagnostics.finish();
 
-    match execute(cli) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             output.error(&error);

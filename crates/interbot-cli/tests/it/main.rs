@@ -9,6 +9,7 @@ mod backup;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod embedded;
+mod log;
 mod network;
 mod operations;
 mod readme;

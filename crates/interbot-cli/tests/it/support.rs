@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -77,6 +78,15 @@ impl Process {
                 .spawn()
                 .unwrap(),
             output,
+        }
+    }
+
+    /// Starts a process whose standard output and standard error go to `output` instead.
+    pub(crate) fn spawn_with_output(command: &mut Command, output: OwnedFd) -> Self {
+        command.stdout(output.try_clone().unwrap()).stderr(output);
+        Self {
+            child: command.spawn().unwrap(),
+            output: TempDir::new().unwrap(),
         }
     }
 
