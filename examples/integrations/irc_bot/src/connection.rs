@@ -10,6 +10,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::log;
+
 const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
 /// The bot sends this many commands at once, and then one in each interval, as most servers allow.
@@ -136,10 +138,10 @@ impl Worker {
                 delay = MIN_RECONNECT_DELAY;
             }
             let (server, port) = (self.config.server().unwrap_or_default(), self.config.port());
-            eprintln!(
+            log(&format!(
                 "{server}:{port}: {cause}; reconnecting in {} s",
                 delay.as_secs()
-            );
+            ));
             self.report(Report::Received(Command::ERROR(cause).into()))
                 .await;
             sleep(delay).await;

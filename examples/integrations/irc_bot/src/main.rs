@@ -32,7 +32,7 @@ async fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error:#}");
+            log(&format!("error: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -52,4 +52,9 @@ fn init() -> Result<(), Box<dyn Error>> {
 
 async fn run(file: &Path) -> Result<(), Box<dyn Error>> {
     Ok(bot::run(&Settings::read(file)?).await?)
+}
+
+/// Writes a line to standard error. Unlike `eprintln!`, this does not panic if that fails.
+fn log(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -6,6 +6,7 @@ use interbot_chat::{Channel, Chat, ListedBan};
 use irc::client::prelude::{ChannelMode, Command, Message, Mode, Response};
 
 use super::Network;
+use crate::log;
 use crate::settings::BanMode;
 
 #[derive(Default)]
@@ -122,7 +123,9 @@ impl Network<'_> {
     fn remove_user(&mut self, chat: &Chat, name: &str, nick: &str) {
         let (key, folded_nick) = (self.fold(name), self.fold(nick));
         if self.is_own(nick) {
-            eprintln!("Left {name}. An owner can bring the bot back with /invite {nick} {name}");
+            log(&format!(
+                "Left {name}. An owner can bring the bot back with /invite {nick} {name}"
+            ));
             self.channels.remove(&key);
             chat.leave_channel(name);
         } else if let Some(channel) = self.channels.get_mut(&key) {

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 
 use crate::connection::Connection;
+use crate::log;
 use crate::settings::{REAL_NAME, Settings};
 use channels::ChannelState;
 use owners::Owners;
@@ -75,10 +76,10 @@ impl<'a> Network<'a> {
             }
             Event::Ping { token } => self.connection.send(Command::PING(token, None)),
             Event::NotifyOwners { text } => {
-                eprintln!("{text}");
+                log(&text);
                 self.owners.notify(self.connection, text);
             }
-            Event::Log { text } => eprintln!("{text}"),
+            Event::Log { text } => log(&text),
             Event::Ban { channel, bans } => {
                 self.connection
                     .send(ban_modes(channel, '+', bans.iter().map(|ban| &ban.mask)));
@@ -126,7 +127,7 @@ impl<'a> Network<'a> {
             _ => {}
         }
         if let Err(error) = chat.configure(self.config()) {
-            eprintln!("{error}");
+            log(&error.to_string());
         }
         self.track_channels(chat, message);
         if let (Command::PRIVMSG(target, text), Some(Prefix::Nickname(_, _, host))) =
@@ -151,7 +152,7 @@ impl<'a> Network<'a> {
         match (response, arguments) {
             (Response::RPL_WELCOME, [nick, ..]) => {
                 (self.config.nick, self.config.hostmask) = (nick.clone(), None);
-                eprintln!("Connected to IRC as {nick}.");
+                log(&format!("Connected to IRC as {nick}."));
             }
             (Response::RPL_ISUPPORT, [_, tokens @ .., _]) => {
                 for (name, value) in tokens.iter().filter_map(|token| token.split_once('=')) {
@@ -177,7 +178,7 @@ impl<'a> Network<'a> {
                 | Response::ERR_CHANNELISFULL
                 | Response::ERR_NOSUCHCHANNEL,
                 [_, channel, reason],
-            ) => eprintln!("Cannot join {channel}: {reason}"),
+            ) => log(&format!("Cannot join {channel}: {reason}")),
             _ => {}
         }
     }
