@@ -4,8 +4,10 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use interbot::api::{Error, ErrorKind};
+use interbot_host::control::Client;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Action, Outcome, Snapshot};
 use crate::doctor::Reachability;
@@ -14,6 +16,8 @@ use crate::output::Tone;
 use crate::session::connect;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// A bot that is frozen keeps its connections open, so only this timeout reveals it.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the bot dials its own addresses.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
@@ -24,9 +28,9 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Takes a first snapshot, and starts a task that refreshes it. Fails if no bot is running.
+    /// Takes a first snapshot, and starts a task that refreshes it. Fails if no bot responds.
     pub(super) async fn start(data_dir: &Path) -> Result<Self> {
-        let snapshot = Snapshot::take(&connect(data_dir).await?, data_dir, None).await?;
+        let snapshot = take_snapshot(&connect(data_dir).await?, data_dir, None).await?;
         let (sender, snapshots) = watch::channel(snapshot);
 
         let dir = data_dir.to_owned();
@@ -66,7 +70,7 @@ async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Inf
     let refresh = async {
         loop {
             let reachability = latest.borrow().clone();
-            sender.send_replace(Snapshot::take(&client, data_dir, reachability.as_ref()).await?);
+            sender.send_replace(take_snapshot(&client, data_dir, reachability.as_ref()).await?);
             sleep(REFRESH_INTERVAL).await;
         }
     };
@@ -75,4 +79,17 @@ async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Inf
         failure = check => failure,
         failure = refresh => failure,
     }
+}
+
+async fn take_snapshot(
+    client: &Client,
+    data_dir: &Path,
+    reachability: Option<&Reachability>,
+) -> Result<Snapshot> {
+    let snapshot = Snapshot::take(client, data_dir, reachability);
+    timeout(SNAPSHOT_TIMEOUT, snapshot).await.map_err(|_| {
+        let seconds = SNAPSHOT_TIMEOUT.as_secs();
+        let message = format!("the bot has not responded within {seconds} seconds");
+        Error::new(ErrorKind::Timeout, message)
+    })?
 }

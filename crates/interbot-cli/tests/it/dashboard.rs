@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::support::{Process, TestBot, http, wait_until};
@@ -137,4 +138,18 @@ fn dashboard_reconnects_after_a_restart() {
     wait_until(|| !is_current());
     bot.start("run");
     wait_until(is_current);
+}
+
+#[test]
+fn dashboard_reports_a_frozen_bot_until_it_continues() {
+    let bot = TestBot::create("ann");
+    let (_web, address, token) = serve(&bot, "");
+    let snapshot = || http(&address, "GET /snapshot", &token, "").1;
+    let pid = Pid::from_child(&bot.process.as_ref().unwrap().child);
+
+    kill_process(pid, Signal::STOP).unwrap();
+    bot.fails("web --listen 127.0.0.1:0", 6, "has not responded");
+    wait_until(|| snapshot().contains("Out of date: the bot has not responded"));
+    kill_process(pid, Signal::CONT).unwrap();
+    wait_until(|| snapshot().contains(r#""problem":null"#));
 }
