@@ -4,7 +4,7 @@
 //! file, the default.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -373,11 +373,20 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
 
 /// Reads a UTF-8 file, or standard input if `file` is `-`, and removes a byte order mark.
 pub(crate) fn read_text(file: &Path) -> Result<String> {
-    let mut text = if file == Path::new("-") {
-        io::read_to_string(io::stdin()).context("cannot read standard input")?
+    let mut bytes = Vec::new();
+    let (name, result) = if file == Path::new("-") {
+        ("standard input".into(), io::stdin().read_to_end(&mut bytes))
     } else {
-        fs::read_to_string(file).context(format_args!("cannot read {}", file.display()))?
+        let result = File::open(file).and_then(|mut file| file.read_to_end(&mut bytes));
+        (file.display().to_string(), result)
     };
+    result.context(format_args!("cannot read {name}"))?;
+
+    let mut text = String::from_utf8(bytes).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid.split(|&byte| byte == b'\n').count();
+        invalid(format_args!("cannot read {name}: line {line} is not UTF-8"))
+    })?;
     if text.starts_with('\u{feff}') {
         text.remove(0);
     }

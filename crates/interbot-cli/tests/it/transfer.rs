@@ -100,7 +100,7 @@ fn malformed_file_writes_nothing() {
     );
     bot.fails("import facts rows.jsonl", 2, "line 2");
     bot.write("rows.csv", b"key,value\na,1\nb,\xff");
-    bot.fails("import facts rows.csv", 2, "UTF-8");
+    bot.fails("import facts rows.csv", 2, "line 3 is not UTF-8");
     assert_eq!(bot.json("list"), json!([]));
 }
 
