@@ -210,16 +210,53 @@ impl ImportArgs {
 
     /// Converts the rows, and rejects repeated keys and the rows that cannot be sent.
     fn screen(&self, kind: Kind, rows: Vec<Row>, report: &mut Report) -> Vec<BatchEntry> {
+        if kind == Kind::Counter && self.chat_kind() == Some(kind) {
+            return self.screen_karma(rows, report);
+        }
+
         let mut keys = BTreeSet::new();
         let mut entries = Vec::new();
         for row in rows {
             match self.entry(kind, &row) {
                 Ok(entry) if keys.insert(entry.key.clone()) => entries.push(entry),
-                Ok(_) => report.reject(row.key, invalid("the key occurs earlier in the file")),
+                Ok(_) => report.reject(row.key, repeated_key()),
                 Err(error) => report.reject(row.key, error),
             }
         }
         entries
+    }
+
+    /// Like [`screen`](Self::screen), but adds up the scores of the spellings of a name, which
+    /// other bots count separately.
+    fn screen_karma(&self, rows: Vec<Row>, report: &mut Report) -> Vec<BatchEntry> {
+        let mut spellings = BTreeSet::new();
+        let mut entries = BTreeMap::<String, BatchEntry>::new();
+        let mut add = |row: &Row| -> Result<()> {
+            let mut entry = self.entry(Kind::Counter, row)?;
+            let score: i64 = entry.value.decode()?;
+            if !spellings.insert(row.key.clone()) {
+                return Err(repeated_key());
+            }
+            if let Some(earlier) = entries.get(&entry.key) {
+                entry.value = Json::encode(&score.saturating_add(earlier.value.decode()?))?;
+            }
+            entries.insert(entry.key.clone(), entry);
+            Ok(())
+        };
+        for row in rows {
+            if let Err(error) = add(&row) {
+                report.reject(row.key, error);
+            }
+        }
+
+        let merged = (spellings.len() - entries.len()) as u64;
+        if merged > 0 {
+            let rows = count(merged, "row is", "rows are");
+            report.note(format!(
+                "{rows} added to another spelling of the same name."
+            ));
+        }
+        entries.into_values().collect()
     }
 
     /// Converts a row to an entry. The chat layer normalises the rows of its own namespaces.
@@ -263,4 +300,8 @@ impl ImportArgs {
             })
             .with_dry_run(self.dry_run)
     }
+}
+
+fn repeated_key() -> Error {
+    invalid("the key occurs earlier in the file")
 }

@@ -105,6 +105,21 @@ fn malformed_file_writes_nothing() {
 }
 
 #[test]
+fn karma_of_two_spellings_is_added_up_once() {
+    let bot = TestBot::create("ann");
+    bot.write("karma.json", r#"{"Bob": 2, "tea": 1, "bob": 640}"#);
+    for _ in 0..2 {
+        bot.run("import chat-karma karma.json");
+        assert_eq!(bot.run("get chat-karma bob"), "642\n");
+    }
+
+    // An invalid or repeated row is rejected, and takes no other spelling with it.
+    bot.write("karma.csv", "key,value\nEVE,many\nEve,-3\neve,10\neve,10\n");
+    bot.fails("import chat-karma karma.csv", 2, "2 entries were not");
+    assert_eq!(bot.run("get chat-karma eve"), "7\n");
+}
+
+#[test]
 fn export_of_several_pages_imports_unchanged() {
     let bot = TestBot::create("ann");
     let values: serde_json::Map<_, _> = (0..1_100)
