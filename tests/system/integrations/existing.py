@@ -24,12 +24,12 @@ EGGDROP_SCRIPT = r"""
 """
 LIMNORIA_PLUGIN = """
 import time, urllib.request
-from supybot import callbacks, commands, ircmsgs, world
+from supybot import callbacks, commands, ircmsgs, schedule, world
 class Own(callbacks.Plugin):
 {}
 Class = Own
 """
-SOPEL_IMPORTS = "import time, urllib.request\nfrom sopel import plugin\n"
+SOPEL_IMPORTS = "import threading, time, urllib.request\nfrom sopel import plugin\n"
 
 
 def start(

@@ -65,6 +65,46 @@ BEHAVIOURS = {
             }
         """,
     ),
+    # The timer is due during a guess. Each bot has a line of its own, and one that both have.
+    "a timer beside a conversation": Behaviour(
+        questions=["!quiz", "!guess tea", "!guess milk"],
+        answers=["tea scores N", "milk scores N", "one hints", "two hints", "time is up"],
+        limnoria="""
+            def quiz(self, irc, msg, args):
+                def announce():
+                    for text in f"{irc.nick} hints", "time is up":
+                        irc.queueMsg(ircmsgs.privmsg(msg.channel, text))
+                schedule.addEvent(announce, time.time() + 2)
+            def guess(self, irc, msg, args):
+                time.sleep(1)
+                irc.reply(f"{args[0]} scores {time.time_ns()}", prefixNick=False)
+        """,
+        sopel="""
+            @plugin.command("quiz")
+            def quiz(bot, trigger):
+                def announce():
+                    for text in f"{bot.nick} hints", "time is up":
+                        bot.say(text)
+                threading.Timer(1.5, announce).start()
+            @plugin.command("guess")
+            def guess(bot, trigger):
+                time.sleep(1)
+                bot.say(f"{trigger.group(2)} scores {time.time_ns()}")
+        """,
+        eggdrop="""
+            bind pub - !quiz quiz
+            proc quiz {nick uhost handle channel text} {
+                foreach text [list "$::botnick hints" "time is up"] {
+                    utimer 2 [list putserv "PRIVMSG $channel :$text"]
+                }
+            }
+            bind pub - !guess guess
+            proc guess {nick uhost handle channel text} {
+                after 1000
+                putserv "PRIVMSG $channel :$text scores [clock microseconds]"
+            }
+        """,
+    ),
     # This precedes the overlapping commands, after which Limnoria threads the whole plugin.
     "blocking after a progress note": Behaviour(
         questions=["!route"],

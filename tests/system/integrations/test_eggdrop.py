@@ -223,6 +223,33 @@ def test_progress_note_before_a_long_wait_in_the_event_loop_is_given_once(server
     assert server.ann.answers("!fetch") == ["one moment", "no response"]
 
 
+def test_greeting_and_tcl_timer_during_a_wait_are_no_part_of_the_reply(server):
+    ann = server.ann
+    script = """
+        bind pub - !fetch fetch
+        proc fetch {nick uhost handle channel text} {
+            after 1000 [list putserv "PRIVMSG $channel :$::botnick reminds"]
+            after 3000 {set has_fetched 1}
+            vwait has_fetched
+            putserv "PRIVMSG $channel :fetched by $::botnick"
+        }
+        bind join - "% joe!*" greet
+        proc greet {nick uhost handle channel} { putserv "PRIVMSG $channel :$::botnick greets" }
+    """
+    start_twins(server, "eggdrop", code=script)
+    joe = server.user("joe", channel=None)
+    assert len(ann.answers("!calc 1+1")) == 1
+
+    since = ann.say(CHANNEL, "!fetch")
+    time.sleep(1)
+    joe.send(f"JOIN {CHANNEL}")
+    until(lambda: len(ann.find(since, command="PRIVMSG")) >= 5)
+    time.sleep(QUIET_PERIOD)
+    reply, *others = sorted(line.text for line in ann.find(since, command="PRIVMSG"))
+    assert reply.startswith("fetched")
+    assert others == ["one greets", "one reminds", "two greets", "two reminds"]
+
+
 def test_flood_of_commands_delays_no_kick(server):
     ann = server.ann
     script = """
