@@ -11,7 +11,7 @@ from interbot.types import ChatConfig
 from testbed import is_listening, until
 
 from .deployment import QUIET_PERIOD
-from .existing import start, start_twins
+from .existing import await_links, link, start, start_twins
 from .irc import CHANNEL, InspIrcd, PartyLine
 from .test_bans import Voters, start_as_operator
 
@@ -248,6 +248,29 @@ def test_greeting_and_tcl_timer_during_a_wait_are_no_part_of_the_reply(server):
     reply, *others = sorted(line.text for line in ann.find(since, command="PRIVMSG"))
     assert reply.startswith("fetched")
     assert others == ["one greets", "one reminds", "two greets", "two reminds"]
+
+
+def test_script_finds_its_command_in_lastbind_after_output_and_when_offered(testbed, server):
+    script = """
+        bind pub - !name name
+        proc name {nick uhost handle channel text} {
+            putserv "PRIVMSG $channel :first $::lastbind"
+            putnow "PRIVMSG $channel :queued $::lastbind"
+            putserv "PRIVMSG $channel :sent $::lastbind"
+        }
+    """
+    link(testbed, "egg", "mug")
+    joe = server.user("joe", channel="#milk")
+    server.ann.send("JOIN #milk")
+    start(server, "eggdrop", "egg", offer=["name"], code=script)
+    start(server, "eggdrop", "mug", channel="#milk")
+    await_links(server, "egg", "mug")
+    server.ann.ask("mug", "!interbot offers", "name")
+
+    for user, channel in (server.ann, CHANNEL), (joe, "#milk"):
+        since = user.say(channel, "!name")
+        for step in "first", "queued", "sent":
+            assert f"{step} !name" in user.expect(since, step, target=channel).text
 
 
 def test_flood_of_commands_delays_no_kick(server):
