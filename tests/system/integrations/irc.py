@@ -38,9 +38,9 @@ class Line(NamedTuple):
 class User:
     """A client that records all messages from the server in `lines`."""
 
-    def __init__(self, port, nick, user=None, channel=CHANNEL):
+    def __init__(self, port, nick, user=None, channel=CHANNEL, host="127.0.0.1"):
         self.nick, self.lines = nick, []
-        self._socket = socket.create_connection(("127.0.0.1", port))
+        self._socket = socket.create_connection(("127.0.0.1", port), source_address=(host, 0))
         threading.Thread(target=self._read, daemon=True).start()
         self.send(f"NICK {nick}\r\nUSER {user or nick} 0 * :{nick}")
         self.expect(command="001")
@@ -270,7 +270,14 @@ class IrcServer:
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
 
     def sopel(
-        self, name, more="", plugins=(), channel=CHANNEL, shared_data=True, has_interbot=True
+        self,
+        name,
+        more="",
+        plugins=(),
+        channel=CHANNEL,
+        shared_data=True,
+        has_interbot=True,
+        core="",
     ):
         testbed = self.testbed
         own = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
@@ -288,6 +295,7 @@ class IrcServer:
             prefix = !
             help_prefix = !
             enable = {",".join([*own, *plugins, "reload"])}
+            {core}
             [interbot]
             listen = {testbed.address(name)}
             """
@@ -327,10 +335,11 @@ class InspIrcd(IrcServer):
     Scripted users connect to another port, and have no limit.
     """
 
-    def __init__(self, testbed, fakelag=True):
+    def __init__(self, testbed, fakelag=True, more=""):
         # The example recommends the higher threshold for a server without fake lag.
         threshold = 'threshold="10" fakelag="yes"' if fakelag else 'threshold="20" fakelag="no"'
         self._limits = f'{threshold} commandrate="1000" recvq="10K"'
+        self._more = more
         super().__init__(testbed)
 
     def _start(self, testbed):
@@ -346,6 +355,7 @@ class InspIrcd(IrcServer):
             <connect name="bots" {anyone} {self._limits}>
             <module name="ident"> <module name="muteban"> <module name="services_account">
             <module name="chanhistory">
+            {self._more}
             """,
         )
         config = testbed.root / "inspircd/inspircd.conf"
