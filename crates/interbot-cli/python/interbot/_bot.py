@@ -149,6 +149,7 @@ class Bot:
 
     It belongs to the process that has opened it. In a fork of that, such as a `multiprocessing`
     worker, `close` does nothing and other requests raise `InvalidStateError`. Use `connect` there.
+    It also belongs to its event loop, and raises that error in any other.
 
     Attributes:
         id: The bot's public key.

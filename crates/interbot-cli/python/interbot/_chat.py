@@ -38,7 +38,7 @@ class Chat(Subscription[types.ChatEvent]):
     def __init__(self, client: Client, config: types.ChatConfig) -> None:
         self._client, self._api, self.config = client, Api(client), config
         self._events = self._api.chat_open(config=config)
-        super().__init__(self._events._channel, self._events._check_process)
+        super().__init__(self._events._channel, self._events._check_caller)
         self._network = config.network
         self._channels: dict[str, types.ChatChannel] = {}
         self._handlers: list[tuple[re.Pattern[str], ChatHandler]] = []
@@ -70,6 +70,7 @@ class Chat(Subscription[types.ChatEvent]):
 
     async def receive(self, message: types.ChatMessage) -> bool:
         """Handles a message, and returns at once whether a handler or built-in command takes it."""
+        self._check_caller()
         for pattern, handler in self._handlers:
             if match := pattern.fullmatch(message.text.strip()):
                 self._client.spawn(self._answer_or_log(message, handler, match.groups()))

@@ -56,7 +56,7 @@ class Client:
         self, method: str, params: dict[str, Any], optional: dict[str, Any], result_type: Any
     ) -> Any:
         """Sends a request once. If the connection is being replaced, it waits for that first."""
-        self.connection.check_process()
+        self.connection.check_caller()
         while not self.connection.is_open:
             if self._is_closing:
                 raise self._failure or StoppedError("the bot has stopped")
@@ -67,14 +67,14 @@ class Client:
     def subscribe(
         self, method: str, params: dict[str, Any], optional: dict[str, Any], event_type: Any
     ) -> Subscription[Any]:
-        self.connection.check_process()
+        self.connection.check_caller()
         channel = Channel(method, _merge(params, optional), event_type, self._channels.pop)
         self._channels[channel] = None
         if self._is_closing:
             channel.end(self._failure or StoppedError("the bot has stopped"))
         elif self.connection.is_open:
             channel.attach(self.connection)
-        return Subscription(channel, self.connection.check_process)
+        return Subscription(channel, self.connection.check_caller)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Runs a task until it returns or the client closes."""
@@ -85,6 +85,7 @@ class Client:
     async def close(self) -> None:
         if self.connection.is_inherited:
             return
+        self.connection.check_caller()
         was_running = not self._is_closing
         self._is_closing = True
         if was_running and not self.connection.is_open:
@@ -95,7 +96,7 @@ class Client:
             raise failure
 
     async def wait_closed(self) -> None:
-        self.connection.check_process()
+        self.connection.check_caller()
         await asyncio.wait([self._supervisor])
         if self._failure:
             raise self._failure

@@ -35,6 +35,7 @@ class Connection:
         self.is_open = True
         self.transport = transport
         self._owner = os.getpid()
+        self._loop = asyncio.get_running_loop()
         self._ids = itertools.count(1)
         # The requests that wait for room in the window, and the sizes of those that are in it.
         self._waiting = collections.OrderedDict[int, bytes]()
@@ -51,11 +52,17 @@ class Connection:
         """Whether this process is a fork of the one that has opened the connection."""
         return os.getpid() != self._owner
 
-    def check_process(self) -> None:
+    def check_caller(self) -> None:
+        """Refuses another process or event loop, which no response would wake."""
         if self.is_inherited:
             raise InvalidStateError(
                 f"this bot belongs to process {self._owner}, and a fork of that cannot use it",
                 "call `connect` with the bot's data directory in the forked process",
+            )
+        if asyncio.get_running_loop() is not self._loop:
+            raise InvalidStateError(
+                "this bot belongs to the event loop that has opened it, and another cannot use it",
+                "use `asyncio.run_coroutine_threadsafe` with that loop, or `interbot.blocking`",
             )
 
     def send(

@@ -137,8 +137,8 @@ class Subscription(Generic[T]):
     for an event loses no event, and does not interrupt `on_gap`.
     """
 
-    def __init__(self, channel: Channel, check_process: Callable[[], None]) -> None:
-        self._channel, self._check_process = channel, check_process
+    def __init__(self, channel: Channel, check_caller: Callable[[], None]) -> None:
+        self._channel, self._check_caller = channel, check_caller
         self._gap_handler: asyncio.Future[object] | None = None
         self._item_type: type = object
         self._on_gap: GapHandler | None = None
@@ -147,7 +147,7 @@ class Subscription(Generic[T]):
 
     async def result(self) -> Any:
         """Waits for the result of the request that opens the subscription, such as `claim`."""
-        self._check_process()
+        self._check_caller()
         return await asyncio.shield(self._channel.result)
 
     def close(self) -> None:
@@ -168,7 +168,7 @@ class Subscription(Generic[T]):
         return self
 
     async def __anext__(self) -> T:
-        self._check_process()
+        self._check_caller()
         while True:
             if handler := self._gap_handler:
                 # Unlike `await handler`, this does not pass a cancellation on.
@@ -182,7 +182,7 @@ class Subscription(Generic[T]):
                 self._gap_handler = asyncio.ensure_future(outcome)
 
     async def _next_item_or_gap(self) -> Any:
-        self._check_process()
+        self._check_caller()
         while True:
             event = await self._channel.next()
             if isinstance(event, self._item_type | Gap):

@@ -160,3 +160,17 @@ class Lifecycle(BotTest):
         await facts.put("new", 2)
         may_scan.set()
         self.assertEqual(((await first(changes)).key, scanned), ("new", ["kept"]))
+
+    async def test_use_from_another_event_loop_is_refused_and_changes_nothing(self) -> None:
+        bot = await self.open("ann")
+        karma = bot.counter("karma")
+        changes = await karma.watch()
+        chat = await bot.chat("libera", "ann")
+        chat.on("!ping")(lambda _: "pong")
+        ping = interbot.types.ChatMessage(nick="joe", text="!ping")
+
+        uses = karma.add("tea"), first(changes), chat.receive(ping), bot.wait_closed(), bot.close()
+        for use in uses:
+            with self.assertRaisesRegex(interbot.InvalidStateError, "event loop"):
+                await asyncio.to_thread(asyncio.run, asyncio.wait_for(use, DEADLINE))
+        self.assertEqual(await karma.add("tea"), 1)
