@@ -6,10 +6,15 @@ import { CancelledError, StoppedError } from "./errors.js";
 import { Subscription } from "./subscription.js";
 import type { Transport } from "./transport.js";
 
-/** The delay before each attempt to replace a connection. The client gives up after the last. */
+/** The delay before each attempt to restart a child. The client gives up after the last. */
 const RETRY_DELAYS_MS = [0, 200, 500, 1_000, 2_000, 4_000, 8_000, 16_000];
-/** After a connection has lasted this long, the delays start from the beginning again. */
+/** After a child has run for this long, the delays start from the beginning again. */
 const STABLE_AFTER_MS = 60_000;
+/**
+ * The delays for a control socket, which start afresh at each outage. They do not grow, because a
+ * long one could miss a whole run of the bot, and so take two short outages for a long one.
+ */
+const REDIAL_DELAYS_MS = Array<number>(160).fill(200);
 
 export interface RequestOptions {
   /** Cancels the request. A write, vote or call may still take effect. */
@@ -101,11 +106,17 @@ export class Client {
       if (signal.aborted || (!failure && this.connection.transport.isStopFinal())) return;
       this.warn(`reconnecting to the bot: ${failure?.message ?? "it has stopped"}`);
       for (const subscription of this.#subscriptions) subscription.detach();
-      if (performance.now() - connectedAt > STABLE_AFTER_MS) delays = [...RETRY_DELAYS_MS];
+
+      if (this.connection.pid === undefined) delays = [...REDIAL_DELAYS_MS];
+      else if (performance.now() - connectedAt > STABLE_AFTER_MS) delays = [...RETRY_DELAYS_MS];
 
       let connection: Connection | undefined;
       while (!connection && !signal.aborted) {
-        if (delays.length === 0) return failure;
+        if (delays.length === 0) {
+          failure ??= new StoppedError("the bot keeps restarting");
+          this.warn(`giving up on the bot: ${failure.message}`);
+          return failure;
+        }
         try {
           await sleep(delays.shift(), undefined, { signal });
           const attempt = new Connection(await reopen());

@@ -104,8 +104,9 @@ export async function open(dataDir: string, options: OpenOptions = {}): Promise<
 /**
  * Connects to a bot that is running in `dataDir`.
  *
- * Closing the connection leaves the bot running. If the bot is restarted within half a minute, the
- * connection, commands and subscriptions are restored.
+ * Closing the connection leaves the bot running. Whenever the bot is restarted within half a
+ * minute, the connection, commands and subscriptions are restored. After a longer outage, requests,
+ * subscriptions and {@link Bot.waitClosed} reject with the cause, usually a `StoppedError`.
  */
 export async function connect(dataDir: string, options: ConnectOptions = {}): Promise<Bot> {
   const path = resolve(dataDir);

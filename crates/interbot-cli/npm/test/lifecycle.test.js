@@ -50,6 +50,28 @@ test("a restarted application waits for the bot of its previous run", async (t) 
   assert.equal(await (await openBot(t, "ann", { dataDir })).map("facts").get("tea"), "hot");
 });
 
+test("connect outlasts many restarts, and fails after a long outage", async (t) => {
+  const dataDir = temporaryDirectory();
+  const warnings = [];
+  let bot = await openBot(t, "ann", { dataDir });
+  const client = await interbot.connect(dataDir, { onWarning: (text) => warnings.push(text) });
+  t.after(() => client.close());
+  await client.register("echo", (_, text) => text);
+  const changes = client.map("facts").watch("", { onGap() {} });
+
+  for (let restart = 0; restart < 10; restart++) {
+    await bot.close();
+    bot = await openBot(t, "ann", { dataDir });
+    assert.equal(await client.call("echo", restart), restart);
+  }
+
+  await bot.close();
+  await assert.rejects(client.waitClosed(), /no bot is running/);
+  await assert.rejects(client.status(), /no bot is running/);
+  await assert.rejects(changes.next(), /no bot is running/);
+  assert.match(warnings.at(-1), /^giving up on the bot: no bot is running/);
+});
+
 test("open listens only where an option or the configuration file says", async (t) => {
   const dataDir = temporaryDirectory();
   const isListening = async (listen) => {

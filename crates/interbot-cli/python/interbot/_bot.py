@@ -106,8 +106,9 @@ def open(
 def connect(data_dir: str | os.PathLike[str]) -> Opening:
     """Connects to a bot that is running in `data_dir`. Use it with `async with` or `await`.
 
-    Closing the connection leaves the bot running. If the bot is restarted within half a minute,
-    the connection, commands and subscriptions are restored.
+    Closing the connection leaves the bot running. Whenever the bot is restarted within half a
+    minute, the connection, commands and subscriptions are restored. After a longer outage,
+    requests, subscriptions and `Bot.wait_closed` raise the cause, usually a `StoppedError`.
     """
     path = Path(data_dir).absolute()
 

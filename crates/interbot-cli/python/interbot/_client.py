@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 
 from ._codec import decode
@@ -14,10 +14,13 @@ from .errors import Error, StoppedError
 
 logger = logging.getLogger("interbot")
 
-# The seconds before each attempt to replace a connection. The client gives up after the last.
+# The seconds before each attempt to restart a child. The client gives up after the last.
 RETRY_DELAYS = (0, 0.2, 0.5, 1, 2, 4, 8, 16)
-# After a connection has lasted this many seconds, the delays start from the beginning again.
+# After a child has run for this many seconds, the delays start from the beginning again.
 STABLE_AFTER = 60
+# The delays for a control socket, which start afresh at each outage. They do not grow, because a
+# long one could miss a whole run of the bot, and so take two short outages for a long one.
+REDIAL_DELAYS = (0.2,) * 160
 
 
 async def establish(transport: Transport) -> tuple[Connection, str]:
@@ -113,16 +116,20 @@ class Client:
                 task.cancel()
 
     async def _keep_connected(self) -> Error | None:
-        delays = iter(RETRY_DELAYS)
+        delays: Iterator[float] = iter(RETRY_DELAYS)
         while True:
             connected_at = time.monotonic()
             failure = await asyncio.shield(self.connection.closed)
             if self._is_closing or (failure is None and self.connection.transport.is_stop_final):
                 return None
+
             logger.warning("reconnecting to the bot: %s", failure or "it has stopped")
             for channel in list(self._channels):
                 channel.detach()
-            if time.monotonic() - connected_at > STABLE_AFTER:
+
+            if self.connection.pid is None:
+                delays = iter(REDIAL_DELAYS)
+            elif time.monotonic() - connected_at > STABLE_AFTER:
                 delays = iter(RETRY_DELAYS)
             for delay in delays:
                 await asyncio.sleep(delay)
@@ -132,8 +139,10 @@ class Client:
                 except Error as error:
                     failure = error
             else:
+                failure = failure or StoppedError("the bot keeps restarting")
                 logger.error("giving up on the bot: %s", failure)
                 return failure
+
             for channel in list(self._channels):
                 channel.attach(self.connection)
             self._changed.set()

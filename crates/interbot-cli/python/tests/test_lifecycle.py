@@ -104,6 +104,31 @@ class Lifecycle(BotTest):
             self.assertEqual(await client.call("echo", 1), 1)
         self.assertEqual((await bot.status()).bot.id, client.id)
 
+    async def test_socket_client_outlasts_many_restarts_and_fails_after_a_long_outage(self) -> None:
+        bot = await self.open("ann")
+        async with interbot.connect(self.directory / "ann") as client:
+            await client.register("echo", lambda _, text: text)
+            changes = client.map("facts").watch(on_gap=lambda _: None)
+            with self.assertLogs("interbot"):
+                for restart in range(10):
+                    await bot.close()
+                    bot = await self.open("ann")
+                    self.assertEqual(await client.call("echo", restart), restart)
+
+            with mock.patch("interbot._client.REDIAL_DELAYS", (1,)), self.assertLogs("interbot"):
+                await bot.close()
+                for waiting in (client.wait_closed(), client.status(), first(changes)):
+                    with self.assertRaisesRegex(interbot.StoppedError, "no bot is running"):
+                        await waiting
+
+    async def test_child_that_asks_for_a_restart_after_the_last_attempt_is_a_failure(self) -> None:
+        ann = await self.open("ann")
+        with mock.patch("interbot._client.RETRY_DELAYS", ()), self.assertLogs("interbot"):
+            bob = await self.open("bob")
+            await bob.api.migrate(invitation=await ann.invite("learner"))
+            with self.assertRaisesRegex(interbot.StoppedError, "keeps restarting"):
+                await asyncio.wait_for(bob.wait_closed(), DEADLINE)
+
     async def test_migration_restarts_the_child_in_the_new_community(self) -> None:
         ann, bob = await self.open("ann"), await self.open("bob")
         await bob.map("facts").put("tea", "hot")
