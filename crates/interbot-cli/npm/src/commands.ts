@@ -21,6 +21,9 @@ export interface CommandOptions {
   /**
    * Who may call it: `members` (all but the readers, which is the default), `readers` (all),
    * `voters`, or the members with these ids or names.
+   *
+   * In a community that votes, a name is resolved only at its first use. If no member has it then,
+   * it never grants anything, even after a restart, so give the id of a bot that has yet to join.
    */
   allow?: "readers" | "members" | "voters" | string[];
 }

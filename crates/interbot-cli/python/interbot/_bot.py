@@ -247,7 +247,10 @@ class Bot:
         """Serves a command with `handler(caller, arguments)`, which may be a coroutine function.
 
         `allow` is `"members"` (all but the readers), `"readers"` (all), `"voters"`, or a list of
-        the ids or names of the permitted callers.
+        the ids or names of the permitted callers. In a community that votes, a name is resolved
+        only at its first use. If no member has it then, it never grants anything, even after a
+        restart, so give the id of a bot that has yet to join.
+
         If the handler raises an exception, the caller gets a `CommandFailedError` with its text.
 
         A coroutine is cancelled when the call's timeout has passed, or when this bot is closed. A
