@@ -20,7 +20,10 @@ export interface CallOptions extends RequestOptions {
 export interface ClaimOptions {
   /** How long the other claimants wait for a holder that has died. Defaults to 10 seconds. */
   leaseMs?: number;
-  /** How long later claims of a completed task are refused. Defaults to 10 minutes. */
+  /**
+   * How long later claims of a completed task are refused, provided that this bot keeps running.
+   * Defaults to 10 minutes.
+   */
   retentionMs?: number;
 }
 

@@ -311,7 +311,8 @@ class Bot:
                 if claim:
                     await send_report()
 
-        A key is done for ten minutes. For chat lines, which repeat, use `Chat.on` or `Chat.answer`.
+        A key is done for ten minutes, provided that the bot which has done it keeps running. For
+        chat lines, which repeat, use `Chat.on` or `Chat.answer`.
 
         One of the connected members that ask gets a true claim. The others wait, and get a false
         one when its block has completed; `claim.winner` says who it was. If the block raises an
