@@ -37,8 +37,10 @@ export function program(): string {
   try {
     return createRequire(import.meta.url).resolve(`${name}/${file}`);
   } catch {
-    const hint = "install with optional dependencies, or set INTERBOT_PROGRAM";
-    throw new IoError(`the package ${name} with the interbot program is missing`, hint);
+    const hint =
+      "install with optional dependencies, keep interbot out of any bundle (as with esbuild's " +
+      "`--external:interbot`), or set INTERBOT_PROGRAM";
+    throw new IoError(`cannot find the package ${name} with the interbot program`, hint);
   }
 }
 
