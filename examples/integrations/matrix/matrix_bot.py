@@ -14,6 +14,30 @@ import interbot
 from interbot.types import ChatChannel, ChatConfig, ChatMessage
 
 NETWORK = "matrix"
+# The longest pause after a failed sync, in seconds.
+MAX_PAUSE = 30
+
+
+class SignedOutError(Exception):
+    pass
+
+
+async def sync(client, **options):
+    """Repeats a sync until it succeeds. nio itself backs off only if it gets no response."""
+    pause = 1
+    while isinstance(response := await client.sync(**options), nio.ErrorResponse):
+        if response.status_code == "M_UNKNOWN_TOKEN":
+            raise SignedOutError("the bot's Matrix session was signed out. Start the bot again.")
+
+        status = response.transport_response.status
+        print(f"Cannot sync (HTTP {status}). Trying again in {pause} s.", file=sys.stderr)
+        await asyncio.sleep(pause)
+        pause = min(2 * pause, MAX_PAUSE)
+
+
+async def sync_forever(client):
+    while True:
+        await sync(client, timeout=30_000)
 
 
 def is_private(room):
@@ -121,14 +145,14 @@ async def main(args):
         matrix = MatrixBot(client, bot, args.owner)
         client.add_event_callback(matrix.on_invite, nio.InviteMemberEvent)
         client.add_event_callback(matrix.on_member, nio.RoomMemberEvent)
-        await client.sync(full_state=True)  # Messages from before the start are not answered.
-        await client.sync()  # Synapse may have cached the first response before a restart.
+        await sync(client, full_state=True)  # Messages from before the start are not answered.
+        await sync(client)  # Synapse may have cached the first response before a restart.
         client.add_event_callback(matrix.on_message, nio.RoomMessageText)
         identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
         config = ChatConfig(network=NETWORK, protocol="matrix", call_offers=True, **identity)
         events = await bot.api.chat_open(config=config)
         print(f"{client.user_id} is running.", flush=True)
-        await asyncio.gather(matrix.serve(events), client.sync_forever(timeout=30_000))
+        await asyncio.gather(matrix.serve(events), sync_forever(client))
 
 
 if __name__ == "__main__":
@@ -142,7 +166,7 @@ if __name__ == "__main__":
     parser.add_argument("--data-dir", default="state", help="for the bot's key and state")
     try:
         asyncio.run(main(parser.parse_args()))
-    except interbot.Error as error:
+    except (interbot.Error, SignedOutError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:
         pass

@@ -1,10 +1,12 @@
 """The Matrix bot with a real Synapse."""
 
 import asyncio
+import http.server
 import importlib.util
 import json
 import runpy
 import sys
+import threading
 import time
 import urllib.request
 import uuid
@@ -12,7 +14,7 @@ from unittest import mock
 
 import pytest
 
-from testbed import is_listening, until
+from testbed import TIMEOUT, is_listening, until
 
 from .deployment import INTEGRATIONS, QUIET_PERIOD, count_voters
 
@@ -150,3 +152,45 @@ def test_failed_creation_of_a_private_room_is_tried_again():
     bot = module["MatrixBot"](client, mock.Mock(), [])
     rooms = [asyncio.run(bot.private_room("@ann:localhost")) for _ in range(3)]
     assert rooms == [None, "!new:localhost", "!new:localhost"]
+
+
+def test_bot_backs_off_after_errors_and_exits_when_it_is_signed_out(testbed):
+    pytest.importorskip("nio")
+    synced = 200, '{"next_batch": "1"}'
+    failed = 502, "Bad Gateway"
+    signed_out = 401, '{"errcode": "M_UNKNOWN_TOKEN", "error": "Invalid access token"}'
+    # The bot has started after two successful syncs.
+    responses = iter([failed, synced, synced, failed, failed, synced, failed])
+    times = []
+
+    class Homeserver(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            login = {"user_id": "@mat:localhost", "device_id": "interbot", "access_token": "x"}
+            self.respond(200, json.dumps(login if "login" in self.path else {"room_id": "!a:b"}))
+
+        def do_GET(self):
+            times.append(time.monotonic())
+            self.respond(*next(responses, signed_out))
+
+        def respond(self, status, body):
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+    homeserver = testbed.enter_context(http.server.HTTPServer(("127.0.0.1", 0), Homeserver))
+    threading.Thread(target=homeserver.serve_forever, daemon=True).start()
+    testbed.callback(homeserver.shutdown)
+    testbed.start(
+        "mat",
+        *[sys.executable, INTEGRATIONS / "matrix/matrix_bot.py"],
+        *["--homeserver", f"http://127.0.0.1:{homeserver.server_port}"],
+        *["--user", "@mat:localhost", "--owner", "@ann:localhost"],
+    )
+
+    until(lambda: len(times) >= 8)
+    for index, pause in {0: 1, 3: 1, 4: 2, 6: 1}.items():
+        assert times[index + 1] - times[index] >= pause
+    assert testbed.processes["mat"].wait(TIMEOUT) == 1
+    assert len(times) == 8
+    assert "signed out" in testbed.log("mat") and "Traceback" not in testbed.log("mat")
