@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from testbed import TIMEOUT
+from testbed import TIMEOUT, until
 
 from .deployment import INTEGRATIONS
 
@@ -77,6 +77,49 @@ def test_two_models_share_data_messages_commands_and_claims(mcp, testbed):
             async with client(mcp, testbed.data_dir("ann")) as short_lived:
                 assert await use(short_lived, "claim_task", task="review") == {"result": True}
             assert await use(bob, "claim_task", task="review") == {"result": True}
+
+    asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
+
+
+def test_claim_is_lost_at_a_restart_of_its_bot(mcp, testbed):
+    ann_bot, _ = testbed.community("ann", "bob")
+
+    async def scenario():
+        async with (
+            client(mcp, testbed.data_dir("ann")) as ann,
+            client(mcp, testbed.data_dir("bob")) as bob,
+        ):
+            for task in "report", "report", "review":
+                assert await use(ann, "claim_task", task=task) == {"result": True}
+            ann_bot.close()
+            assert await use(bob, "claim_task", task="report") == {"result": True}
+            restarted = testbed.open("ann")
+            until(lambda: restarted.status().links)
+
+            again = asyncio.create_task(use(ann, "claim_task", task="report"))
+            await asyncio.sleep(2)
+            await use(bob, "finish_task", task="report")
+            assert await again == {"result": False}
+
+            failure = await ann.call_tool("finish_task", {"task": "review"})
+            assert failure.is_error and "lost its claim" in failure.content[0].text
+
+    asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
+
+
+def test_server_works_again_after_a_long_outage_of_its_bot(mcp, testbed):
+    [bot] = testbed.community("ann")
+
+    async def scenario():
+        async with client(mcp, testbed.data_dir("ann")) as ann:
+            await use(ann, "learn_fact", key="tea", text="hot")
+            bot.close()
+            # This waits until the connection gives up.
+            failure = await ann.call_tool("members", {})
+            assert failure.is_error and "no bot is running" in failure.content[0].text
+
+            testbed.open("ann")
+            assert await use(ann, "search_facts") == {"tea": "hot"}
 
     asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
 
