@@ -27,7 +27,6 @@ enum Rank {
 }
 
 /// A command that is ready to be claimed and executed.
-#[expect(clippy::large_enum_variant, reason = "only ever a local variable")]
 pub(super) enum Prepared {
     Command(Command),
     /// A revert in which the other bots of the channel take part.
