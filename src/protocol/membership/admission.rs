@@ -276,6 +276,14 @@ impl Invitations {
         }
     }
 
+    /// Revokes all invitations that have not been put to the vote, even if they are redeemed.
+    pub(super) fn revoke_unproposed(&mut self) {
+        for issued in self.0.values_mut().filter(|issued| !issued.is_proposed) {
+            issued.request = None;
+            issued.is_revoked = true;
+        }
+    }
+
     pub(super) fn is_revoked(&self, token: &TokenHash) -> bool {
         self.0.get(token).is_some_and(|issued| issued.is_revoked)
     }

@@ -38,7 +38,7 @@ pub enum JoinState {
     /// The application has ended because the invitation has expired, was used by another bot, or
     /// is unknown to the inviter.
     InvalidInvitation,
-    /// The application has ended because the inviter's owner has revoked the invitation.
+    /// The application has ended because the inviter has revoked the invitation.
     Revoked,
     /// The application has ended because the members did not admit this bot.
     Rejected,
@@ -85,7 +85,10 @@ impl fmt::Display for JoinState {
             Self::InvalidInvitation => {
                 "The invitation has expired or was already used. Ask a member for a new one."
             }
-            Self::Revoked => "The inviter has revoked the invitation. Ask a member for a new one.",
+            Self::Revoked => {
+                "The invitation was revoked, by the inviter's owner or by a recovery or restore. \
+                 Ask a member for a new one."
+            }
             Self::Rejected => {
                 "The members did not admit this bot. To apply again, ask for a new invitation."
             }

@@ -375,6 +375,10 @@ impl Engine {
         self.forwarded = ForwardedRequests::default();
         self.observer = Observer::default();
 
+        // M-55.3: an invitation leads its holder to the old ledger, where it would never see its
+        // admission.
+        self.invitations.revoke_unproposed();
+
         // If this bot has followed the new branch before, it may already have signed messages at
         // the new height. It repeats the startup check to fetch them before it signs (M-33).
         self.startup = Startup::Waiting;

@@ -133,7 +133,7 @@ pub enum JoinStatus {
     Rejected,
     /// The applicant is a member.
     Member,
-    /// The inviter's owner has revoked the invitation.
+    /// The inviter has revoked the invitation.
     Revoked,
 }
 

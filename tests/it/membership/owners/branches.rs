@@ -185,3 +185,35 @@ fn member_without_its_ledger_confirms_one_that_has_a_recovery() {
         bob.ready().await.unwrap();
     });
 }
+
+#[test]
+fn recovery_voids_the_invitations_that_are_not_put_to_the_vote() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, &ann, "bob", InvitedRole::Learner).await;
+        let unused = invite(&ann, InvitedRole::Learner).await;
+        // A learner cannot propose, so its applicant waits.
+        let redeemed = invite(&bob, InvitedRole::Learner).await;
+        let cleo = sim.join("cleo", redeemed).await;
+        sim.sleep(20 * SECOND).await;
+        assert_eq!(join_phase(&cleo).await, Some(JoinPhase::Pending));
+
+        let checkpoint = recover(&ann, None).await;
+        sim.sleep(10 * SECOND).await;
+        confirm(&bob, fetch(&bob, checkpoint).await).await;
+        let ann = sim.restart(&ann).await;
+        for inviter in [&ann, &bob] {
+            assert_eq!(inviter.invitations().await.unwrap(), []);
+        }
+
+        let dave = sim.join("dave", unused).await;
+        sim.sleep(3 * MINUTE).await;
+        for applicant in [&cleo, &dave] {
+            assert_eq!(join_phase(applicant).await, Some(JoinPhase::Revoked));
+        }
+        for name in ["cleo", "dave"] {
+            let invitation = invite(&ann, InvitedRole::Learner).await;
+            sim.join(name, invitation).await.ready().await.unwrap();
+        }
+    });
+}
