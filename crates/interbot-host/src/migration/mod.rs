@@ -41,8 +41,9 @@ const QUIET_WAIT: Duration = Duration::from_secs(5);
 /// never answered costs nothing. Dropping the value suspends the move, and starting it again with
 /// an invitation to the same community resumes it.
 ///
-/// **Only a community's sole member takes data along,** and not as a reader. Tell the owner so
-/// before the start, for example with `interbot_chat::migration_notice`.
+/// **Only a community's sole member takes data along,** and not as a reader. That includes a bot
+/// whose fellow members leave while it applies. Tell the owner so before the start, for example
+/// with `interbot_chat::migration_notice`.
 ///
 /// A former member can also pass an invitation to its own community. It then keeps its state, and
 /// applies when it is started after `finish`.
@@ -193,7 +194,8 @@ impl Migration {
         self.admitted(|_| {}).await?;
 
         // Only the program's bot can leave, because the other members may depend on its listener.
-        // It has no data to copy, so once it has left, the move needs only a rename.
+        // Once it has left, it has no data to copy, and the move needs only a rename. The last
+        // voter cannot leave (M-13), so of bots that move at once, one remains as the sole member.
         if self.applicant.is_some() && !self.was_sole_member {
             leave(&self.current).await;
 
@@ -261,15 +263,17 @@ impl Migration {
         // who has started the move as the sole member expects the data to come along, so the move
         // fails if it no longer can for that reason.
         let mut state = self.staging.clone();
-        let mut report = if !self.was_sole_member {
+        let mut report = if !is_sole_member(&status) {
+            if self.was_sole_member {
+                let message =
+                    "another bot has joined this one, and only a sole member takes data along";
+                return Err(Error::new(ErrorKind::InvalidState, message)
+                    .with_hint("to move without data, use the invitation again"));
+            }
+
             // The other voters may have left since the start.
             refuse_last_voter(old, &status).await?;
             without_data(MigrationOutcome::NotSoleMember)
-        } else if !is_sole_member(&status) {
-            let message =
-                "another bot has joined this one, and only a sole member takes data along";
-            return Err(Error::new(ErrorKind::InvalidState, message)
-                .with_hint("to move without data, use the invitation again"));
         } else if role == Some(MemberStatus::Reader) {
             without_data(MigrationOutcome::Reader)
         } else {

@@ -87,7 +87,8 @@ impl fmt::Display for MigrationReport {
             f.write_str(
                 "\nThe old community still lists this bot. Ask its members to remove it, ",
             )?;
-            f.write_str("after `interbot recover` if they have no quorum without it.")?;
+            f.write_str("after `interbot recover` if they have no quorum without it. ")?;
+            f.write_str("Until then, none of them can move with the data.")?;
         }
 
         if let Some(path) = &self.previous_state {

@@ -207,6 +207,39 @@ async fn bot_with_a_fellow_member_and_a_reader_move_without_data() {
 }
 
 #[tokio::test]
+async fn last_bot_takes_the_data_along_although_the_applications_overlap() {
+    for is_simultaneous in [false, true] {
+        let dirs = Dirs::new();
+        let [ann, bob] = dirs.pair().await;
+        eventually(async || (ann.health().await.unwrap().thresholds.voters == 2).then_some(()))
+            .await;
+        let friend = dirs.create("friend").await;
+        ann.counter("karma").add("rust", 3).await.unwrap();
+        assert_karma(&bob, 3).await;
+
+        let apply = async |name, bot| {
+            let invitation = invite_learner(&friend).await;
+            let migration = Migration::start(dirs.path(name), bot, &invitation, identity)
+                .await
+                .unwrap();
+            soon(migration.admitted(|_| {})).await.unwrap();
+            migration
+        };
+        let first = Box::pin(apply("ann", &ann).await.finish());
+        let second = Box::pin(apply("bob", &bob).await.finish());
+        let reports = if is_simultaneous {
+            tokio::join!(soon(first), soon(second))
+        } else {
+            (soon(first).await, soon(second).await)
+        };
+        assert_eq!(reports.0.unwrap().taken + reports.1.unwrap().taken, 1);
+
+        let _moved = [start(dirs.bot("ann")).await, start(dirs.bot("bob")).await];
+        assert_karma(&friend, 3).await;
+    }
+}
+
+#[tokio::test]
 async fn only_listener_leaves_when_it_moves() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;
