@@ -91,6 +91,10 @@ impl fmt::Display for MigrationReport {
             f.write_str("Until then, none of them can move with the data.")?;
         }
 
+        if self.outcome != MigrationOutcome::Reapplying {
+            f.write_str("\nBack the bot up again, because an older backup would undo the move.")?;
+        }
+
         if let Some(path) = &self.previous_state {
             write!(f, "\nThe previous data is in {}. ", path.display())?;
             f.write_str("In a shell, `interbot help migrate` says how to export it.")?;

@@ -67,6 +67,7 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
             "The bot has moved with its data.\n\
              Former members' own values, such as their bans, left behind: 1.\n\
              Keys where the new community's version was kept: 2 (facts/conflict, facts/deleted there).\n\
+             Back the bot up again, because an older backup would undo the move.\n\
              The previous data is in {}. In a shell, `interbot help migrate` says how to export it.",
             previous.display()
         )
