@@ -285,6 +285,24 @@ def test_former_member_returns(testbed):
     ann.expect_status(bob, "learner")
 
 
+@recipe("A recovery has omitted a member")
+def test_omitted_member_returns_with_its_data(testbed):
+    ann = Bot(testbed, "ann", "create")
+    # cleo keeps the old branch running.
+    bob, _cleo = (admit([ann], name, "learner") for name in ["bob", "cleo"])
+    recover([ann], "--height 0")
+    bob.run("put facts tea hot")
+    assert "interbot migrate -" in diagnosis(bob, "branch")
+
+    bob.run("migrate " + ann.json("invite --role learner")["invitation"])
+    pattern = re.compile(r"confirm ibotcp1\w+")
+    for verb in ["status", "migrate", "doctor"]:
+        command = until(lambda verb=verb: pattern.search(execute(bob.name, verb, None).stdout))
+    bob.run(command[0])
+    expect_value([ann, bob], "tea", "hot")
+    until(lambda: "has admitted this bot" in bob.run("migrate"))
+
+
 @recipe("The quorum is lost, or too few owners vote")
 def test_lost_quorum_is_recovered(bots):
     ann, *lost = bots

@@ -10,8 +10,8 @@ use crate::commands::describe;
 #[must_use]
 pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static str {
     if invitation.community().to_string() == status.community {
-        "The invitation is to this bot's own community. If it is no longer a member, it applies \
-         again, and keeps its data."
+        "The invitation is to this bot's own community. If it is no longer a member, or a \
+         recovery has omitted it, it applies again, and keeps its data."
     } else if status.is_member && status.members == 1 {
         "This bot applies to that community. It stays in this one until it is admitted, and then \
          takes its data along. As a reader it takes none; its old state stays on disk for \

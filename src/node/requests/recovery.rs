@@ -174,9 +174,13 @@ impl Recoveries {
         let error = match later_version {
             None => Error::new(
                 ErrorKind::Unavailable,
-                "no reachable bot has that checkpoint",
+                "no reachable bot has supplied that checkpoint",
             )
-            .with_hint("name a bot that follows it as the source, in the form ID@ADDRESS"),
+            .with_hint(
+                "name a running bot that follows it as the source, in the form ID@ADDRESS. If that \
+                 bot does not list this one as a member, ask its owner for an invitation instead, \
+                 and give it to `interbot migrate -`",
+            ),
             Some(version) => Error::new(
                 ErrorKind::UnsupportedVersion,
                 format!("a bot says that this checkpoint needs protocol version {version}"),

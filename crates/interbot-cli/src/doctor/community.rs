@@ -192,7 +192,8 @@ impl Facts {
             )),
             _ => finding.advise(
                 "change nothing until you know who has done this, and why; no data is lost meanwhile. \
-                 If you then agree, that owner can send you the command that changes the branch",
+                 If you then agree, that owner can send you the command that changes the branch, \
+                 or an invitation for `interbot migrate -` if that branch does not list this bot",
             ),
         }
     }

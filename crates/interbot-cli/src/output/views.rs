@@ -104,6 +104,10 @@ pub(crate) fn follow_command(status: &Status, checkpoint: Checkpoint) -> String 
 pub(crate) fn membership(status: &Status) -> Cell {
     match &status.joining {
         _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
+        // A bot that a recovery has omitted is a member of the old branch until its owner confirms.
+        Some(joining) if joining.phase == JoinPhase::ConfirmationRequired => {
+            Tone::Warning.cell(describe_progress(joining))
+        }
         _ if status.is_member => role(status.status),
         Some(joining) if joining.phase == JoinPhase::UpgradeRequired => {
             Tone::Bad.cell(&joining.message)

@@ -53,8 +53,10 @@ impl RecoveryVerb {
                 let status = session.request(api::GetStatus::new()).await?;
                 let text = format!(
                     "This bot follows the checkpoint. Back it up again, because an older backup \
-                     would undo this. It exchanges no data with members that are still on the old \
-                     branch until their owners run:\n\n    {}",
+                     would undo this. Its unused invitations are void. A bot that `interbot \
+                     members` does not list needs a new one, for `interbot migrate -`.\nThis bot \
+                     exchanges no data with members that are still on the old branch until their \
+                     owners run:\n\n    {}",
                     views::follow_command(&status, checkpoint)
                 );
                 session

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, io};
 
-use interbot::api::{Error, ErrorKind, JoinPhase, MemberStatus, Status, SyncPhase};
+use interbot::BotId;
+use interbot::api::{Error, ErrorKind, JoinPhase, JoinProgress, MemberStatus, Status, SyncPhase};
 use interbot::client::Bot;
 use tokio::time::Instant;
 
@@ -45,8 +46,8 @@ const QUIET_WAIT: Duration = Duration::from_secs(5);
 /// whose fellow members leave while it applies. Tell the owner so before the start, for example
 /// with `interbot_chat::migration_notice`.
 ///
-/// A former member can also pass an invitation to its own community. It then keeps its state, and
-/// applies when it is started after `finish`.
+/// A former member, or one that a recovery has omitted, can also pass an invitation to its own
+/// community. It then keeps its state, and applies when it is started after `finish`.
 ///
 /// # Examples
 ///
@@ -93,10 +94,10 @@ impl Migration {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::InvalidArgument`] if the invitation is malformed, the bot is in that
-    /// community, or `dir` is not the bot's, and with [`ErrorKind::InUse`] if another migration is
-    /// running. Fails with [`ErrorKind::InvalidState`] if it would leave other members without a
-    /// voter. Otherwise it fails like [`Builder::start`].
+    /// Fails with [`ErrorKind::InvalidArgument`] if the invitation is malformed, the bot is known
+    /// to be a member there, or `dir` is not the bot's, and with [`ErrorKind::InUse`] if another
+    /// migration is running. Fails with [`ErrorKind::InvalidState`] if it would leave other members
+    /// without a voter. Otherwise it fails like [`Builder::start`].
     pub async fn start(
         dir: impl Into<PathBuf>,
         bot: &Bot,
@@ -105,7 +106,8 @@ impl Migration {
     ) -> Result<Self, Error> {
         let dir = dir.into();
         let status = bot.status().await?;
-        let community = parse_invitation(invitation)?.community().to_string();
+        let parsed = parse_invitation(invitation)?;
+        let community = parsed.community().to_string();
 
         // The applicant gets its key from `dir`, so that must be the running bot's directory.
         let key = dir.join(KEY);
@@ -131,7 +133,7 @@ impl Migration {
             let builder = migration.staged(&migration.staging).await?;
             let builder = (migration.configure)(builder.name(status.bot.name));
             migration.applicant = Some(builder.join(invitation).start().await?);
-        } else if is_confirmed_member(&status) {
+        } else if status.is_member && confirms_membership(bot, parsed.inviter()).await {
             let message = "this bot is already a member of that community";
             return Err(Error::new(ErrorKind::InvalidArgument, message));
         }
@@ -143,7 +145,8 @@ impl Migration {
     ///
     /// # Errors
     ///
-    /// Fails like [`wait_for_admission`].
+    /// Fails like [`wait_for_admission`], and also if the owner would have to confirm a recovery of
+    /// the other community.
     pub fn admitted<F: FnMut(&str)>(
         &self,
         on_delay: F,
@@ -151,7 +154,7 @@ impl Migration {
         let applicant = self.applicant.clone();
         async move {
             match applicant {
-                Some(applicant) => wait_for_admission(&applicant, on_delay).await,
+                Some(applicant) => follow_application(&applicant, false, on_delay).await,
                 None => Ok(()),
             }
         }
@@ -350,12 +353,23 @@ impl Migration {
 /// Waits until the community to which `bot` applies has admitted it, and it has the data.
 ///
 /// If a step takes over five seconds, such as reaching the inviter or the vote, `on_delay` gets
-/// sentences for the owner. There is no timeout.
+/// sentences for the owner. They include the command with which to confirm a recovery, if that is
+/// needed. There is no timeout.
 ///
 /// # Errors
 ///
 /// Fails with [`ErrorKind::NotAMember`] if the application has failed. The hint gives the reason.
-pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Result<(), Error> {
+pub async fn wait_for_admission(bot: &Bot, on_delay: impl FnMut(&str)) -> Result<(), Error> {
+    follow_application(bot, true, on_delay).await
+}
+
+/// Implements [`wait_for_admission`]. `can_confirm` is `false` for a migration's applicant, which
+/// the owner's commands do not reach.
+async fn follow_application(
+    bot: &Bot,
+    can_confirm: bool,
+    mut on_delay: impl FnMut(&str),
+) -> Result<(), Error> {
     use JoinPhase::{ConfirmationRequired, Connecting, Downloading, Pending, Voting};
     let failure = Error::new(ErrorKind::NotAMember, "this bot's application has failed");
     let mut reported = String::new();
@@ -371,10 +385,12 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
                 // The community's ledger conflicts with what this bot knows, or has a recovery: a
                 // restart of the ledger that bypasses the normal vote. Only the owner may accept
                 // that.
+                ConfirmationRequired if can_confirm => &confirmation_prompt(progress),
                 ConfirmationRequired => {
                     return Err(failure.with_hint(
                         "The community already lists this bot, and has a recovery that you must \
-                         confirm. Run `interbot join` in a new directory with only this bot's `key`.",
+                         confirm. Run `interbot join` in a new directory with only this bot's \
+                         `key`. Its data stays in this directory, for `interbot export`.",
                     ));
                 }
                 // The other phases are failures. After a success, `joining` is `None`.
@@ -411,6 +427,19 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
     }
 }
 
+/// Says what the owner is to confirm, and how.
+fn confirmation_prompt(progress: &JoinProgress) -> String {
+    let Some(preview) = &progress.preview else {
+        return progress.message.clone();
+    };
+    format!(
+        "{}\n{}\nIf you trust these voters, run `interbot confirm {}` in a shell.",
+        progress.message,
+        preview.summary.join(" "),
+        preview.checkpoint
+    )
+}
+
 /// Fails if `bot` is the only voter of a community with other members. The last voter cannot leave
 /// (M-13), so after its move they would need a recovery.
 async fn refuse_last_voter(bot: &Bot, status: &Status) -> Result<(), Error> {
@@ -434,10 +463,10 @@ const fn is_sole_member(status: &Status) -> bool {
     status.is_member && status.members == 1
 }
 
-/// Returns `true` if the bot can be sure that it is a member. One that reaches no other member may
-/// have been removed without knowing it.
-fn is_confirmed_member(status: &Status) -> bool {
-    status.is_member && status.data.phase != SyncPhase::NoPeers
+/// Returns `true` if `inviter` surely lists `bot` as a member. Without a link between the two, it
+/// may know of a removal, or have followed a recovery that omits `bot`.
+async fn confirms_membership(bot: &Bot, inviter: BotId) -> bool {
+    inviter == bot.id() || bot.member(inviter).await.is_ok_and(|it| it.is_linked)
 }
 
 fn without_data(outcome: MigrationOutcome) -> MigrationReport {

@@ -353,6 +353,14 @@ async fn former_member_applies_again_with_its_state() {
 }
 
 #[tokio::test]
+async fn invitation_of_a_linked_member_is_refused() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    let result = Migration::start(dirs.path("bob"), &bob, &invite(&ann).await, identity).await;
+    assert!(result.unwrap_err().message.contains("already a member"));
+}
+
+#[tokio::test]
 async fn crash_during_the_switch_ends_in_the_new_community() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
