@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use interbot::CommunityId;
 use interbot::api::{Error, ErrorKind};
 use interbot::client::Bot;
 use interbot_chat::{migration_failure, migration_notice};
@@ -46,6 +47,11 @@ impl Migrator {
         // If the bot has stopped, the reply is dropped.
         let _ = self.requests.send((invitation.into(), reply));
         async { outcome.await.unwrap_or_else(|_| Err(Error::stopped())) }
+    }
+
+    /// Returns `true` if the latest migration is to `community`, and has no outcome yet.
+    pub(super) fn is_applying_to(&self, community: CommunityId) -> bool {
+        read_text(&self.data_dir.join(PENDING_FILE)).is_ok_and(|id| id == community.to_string())
     }
 
     /// Returns the outcome of the latest migration, or what delays it.

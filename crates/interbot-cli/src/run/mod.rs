@@ -22,7 +22,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use interbot::BotId;
 use interbot::api::{ErrorKind, Rules};
-use interbot_host::Builder;
+use interbot_host::{Builder, parse_invitation};
 
 use self::input::MemberList;
 pub(crate) use self::input::read_invitation;
@@ -59,10 +59,8 @@ pub(crate) enum StartVerb {
     },
     /// Join a community with an invitation, and run the bot
     ///
-    /// If the data directory holds another community, the bot migrates. It keeps working there
-    /// until the new community has admitted it, and takes data along only as a sole member; see
-    /// `interbot help migrate`. The network options are saved in config.toml, unless that file
-    /// exists.
+    /// If the data directory holds another community, the bot resumes in that one; `interbot
+    /// migrate` moves it. The network options are saved in config.toml, unless that file exists.
     Join {
         /// The invitation, @FILE, or - for standard input. Other users of this computer can see
         /// arguments, so prefer the last two
@@ -109,7 +107,7 @@ pub(crate) struct BotArgs {
     ///
     /// The bot ignores SIGTERM, SIGINT and SIGHUP, and waits up to 15 s for its directory and ports
     /// to become free. It listens only if --listen or --advertise is set, here or in the
-    /// configuration file. `join` fails instead of migrating.
+    /// configuration file. `join` fails if the data directory holds another community.
     #[arg(long, requires = "rpc")]
     embedded: bool,
 }
@@ -227,7 +225,8 @@ impl StartVerb {
 
             Self::Join { reason, .. } => {
                 let builder = builder.join(invitation).reason(reason);
-                self.join_or_migrate(service, builder, invitation).await
+                self.join_or_resume(service, builder, invitation, output)
+                    .await
             }
 
             Self::Run {
@@ -246,28 +245,40 @@ impl StartVerb {
         }
     }
 
-    /// Starts a bot that joins with `invitation`. If the data directory holds another community,
-    /// the bot migrates instead.
-    async fn join_or_migrate(
+    /// Starts a bot that joins with `invitation`, unless that could undo a migration. A container
+    /// repeats its first command at every start, so the invitation may be long out of date.
+    async fn join_or_resume(
         &self,
         service: &Service,
         builder: Builder,
         invitation: &str,
+        output: Output,
     ) -> Result<Instance> {
+        let resume = async |reason: &str| {
+            let instance = service.start(service.builder()).await?;
+            output.warning(&format!(
+                "the invitation is ignored, because {reason}; to use it, run `interbot migrate -`"
+            ));
+            Ok(instance)
+        };
+
+        if service
+            .migrator
+            .is_applying_to(parse_invitation(invitation)?.community())
+        {
+            return resume("this bot has already applied to that community").await;
+        }
+
         match service.start(builder).await {
-            // An embedded bot does not migrate, because its application may still pass the
-            // invitation of a community that it has left.
+            // The parent process would not see a warning, and would use the wrong community's data.
             Err(error) if error.kind == ErrorKind::WrongCommunity && self.bot().embedded => {
                 Err(error.with_hint(
                     "to stay, omit the invitation; to move, open the bot without \
                      it and pass it to `bot.api.migrate`; to start afresh, use another directory",
                 ))
             }
-            // Any other bot resumes in its old community, and applies from there. The outcome
-            // appears in the log.
             Err(error) if error.kind == ErrorKind::WrongCommunity => {
-                drop(service.migrator.begin(invitation));
-                service.start(service.builder()).await
+                resume("the data directory holds another community").await
             }
             result => {
                 let mut instance = result?;

@@ -262,7 +262,7 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
         if let Some(progress) = latest.take_if(|progress| has_failed(progress)) {
             let error = match progress.phase {
                 // A bot that is a member already keeps running, because it has data to serve.
-                JoinPhase::UpgradeRequired if bot.status().await.ok()?.is_member => return None,
+                _ if bot.status().await.ok()?.is_member => return None,
                 JoinPhase::UpgradeRequired => {
                     Error::new(ErrorKind::UnsupportedVersion, "this bot cannot join yet")
                 }

@@ -7,9 +7,9 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::{PROGRAM, Process, TestBot, isolated, stdout, wait_until};
+use crate::support::{PROGRAM, Process, TestBot, isolated, stdout, wait_for, wait_until};
 
 #[test]
 fn run_without_a_bot_creates_nothing() {
@@ -267,18 +267,62 @@ fn invalid_member_list_error_names_the_line() {
 }
 
 #[test]
-fn join_from_another_community_migrates_its_data() {
-    let (ann, mut bob) = (TestBot::create("ann"), TestBot::create("bob"));
-    bob.run("put facts tea hot");
+fn repeated_join_resumes_in_the_community_to_which_the_bot_has_moved() {
+    let ann = TestBot::create("ann");
+    let zed = TestBot::create("zed");
+    let mut bob = TestBot::new();
+    let join = format!("join --no-listen {}", ann.run("invite --role learner"));
+    bob.start(&join);
+    bob.run("ready --timeout 90s");
+    bob.run(&format!("migrate {}", zed.run("invite --role learner")));
+    let report = wait_for(|| bob.try_run("migrate").filter(|it| it.contains("has moved")));
     bob.stop();
-    bob.start(&format!("join {}", ann.run("invite --role learner")));
-    let community = ann.json("status")["community"].take();
-    wait_until(|| {
-        bob.try_run("status")
-            .is_some_and(|status| status.contains(community.as_str().unwrap()))
-    });
+
+    let process = bob.spawn(&join);
+    bob.run("ready --timeout 90s");
+    assert!(process.stderr().contains("the invitation is ignored"));
+    assert_eq!(bob.run("migrate"), report);
+    assert_eq!(
+        bob.json("status")["community"],
+        zed.json("status")["community"]
+    );
+}
+
+#[test]
+fn repeated_join_does_not_hinder_the_return_after_a_recovery() {
+    let ann = TestBot::create("ann");
+    let mut bob = TestBot::new();
+    // The recovery discards this decision, and with it the checkpoint of bob's first invitation.
+    ann.run("propose amend voting-period=3d");
+    let join = format!("join --no-listen {}", ann.run("invite --role learner"));
+    bob.start(&join);
+    bob.run("ready --timeout 90s");
+    let confirm = |bot: &TestBot, preview: &Value| {
+        bot.run(&format!(
+            "confirm {}",
+            preview["checkpoint"].as_str().unwrap()
+        ))
+    };
+    confirm(&ann, &ann.json("recover ann --height 0"));
+    wait_until(|| bob.run("status").contains("on another branch"));
+
+    let invitation = wait_for(|| ann.try_run("invite --role learner"));
+    bob.run(&format!("migrate {invitation}"));
+    let is_asking = |bot: &TestBot| {
+        bot.try_run("status")
+            .is_some_and(|it| it.contains("interbot confirm"))
+    };
+    wait_until(|| is_asking(&bob));
+    bob.start(&join);
+    wait_until(|| is_asking(&bob));
+    confirm(&bob, &bob.json("status")["joining"]["preview"]);
+    wait_until(|| bob.run("migrate").contains("has admitted"));
+
+    bob.start(&join);
+    wait_until(|| bob.json("status")["joining"]["phase"] == "ledger_mismatch");
+    bob.run("put facts tea hot");
     wait_until(|| ann.try_run("get facts tea").is_some());
-    assert!(bob.json("migrate").is_string());
+    bob.stop();
 }
 
 #[test]
