@@ -162,7 +162,7 @@ pub(crate) struct Settings {
     )]
     listen: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    no_listen: bool,
+    pub(crate) no_listen: bool,
     #[serde(
         deserialize_with = "one_or_many",
         skip_serializing_if = "Vec::is_empty"
@@ -257,6 +257,29 @@ impl Settings {
         self.metrics = args.metrics.or(self.metrics);
     }
 
+    /// Returns the keys of the settings with which a bot runs differently than with `other`.
+    pub(crate) fn differences(&self, other: &Self) -> impl Iterator<Item = &'static str> {
+        // The default listener follows from other settings, which are reported themselves.
+        let listens_elsewhere = self.listen().ok() != other.listen().ok();
+        let has_listen = !self.no_listen && !self.listen.is_empty();
+        [
+            ("listen", has_listen && listens_elsewhere),
+            ("no-listen", self.no_listen && listens_elsewhere),
+            ("advertise", self.advertise != other.advertise),
+            ("tls-cert", self.tls_cert != other.tls_cert),
+            ("tls-key", self.tls_key != other.tls_key),
+            ("proxy", self.proxy != other.proxy),
+            ("transports", self.transports != other.transports),
+            ("serve-relay", self.serve_relay != other.serve_relay),
+            ("relay", self.relay != other.relay),
+            ("public-relays", self.public_relays != other.public_relays),
+            ("parent", self.parent != other.parent),
+            ("metrics", self.metrics != other.metrics),
+        ]
+        .into_iter()
+        .filter_map(|(key, differs)| differs.then_some(key))
+    }
+
     fn read(file: &Path) -> Result<Self> {
         let text = read_text(file)?;
         let mut settings: Self = toml::from_str(&text).map_err(|error| {
@@ -275,7 +298,8 @@ impl Settings {
 
         // Relative paths start at the file's directory.
         for path in settings.tls_cert.iter_mut().chain(&mut settings.tls_key) {
-            *path = file.with_file_name("").join(&*path);
+            let joined = file.with_file_name("").join(&*path);
+            *path = std::path::absolute(&joined).unwrap_or(joined);
         }
         Ok(settings)
     }
@@ -327,6 +351,12 @@ impl Config {
             explicit_file: args.config.clone(),
             settings,
         })
+    }
+
+    /// Returns the path of the configuration file, which need not exist.
+    pub(crate) fn file(&self) -> PathBuf {
+        let default = || self.data_dir.join(FILE_NAME);
+        self.explicit_file.clone().unwrap_or_else(default)
     }
 
     /// Returns `true` if `path` leads to `config.toml` in the data directory, possibly through

@@ -188,7 +188,7 @@ impl StartVerb {
         if !args.rpc {
             let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;
             if !is_saved {
-                warn_of_unsaved_options(&stored, &service.config.settings, output);
+                warn_of_unsaved_options(&stored, &service.config, output);
             }
         }
 
@@ -302,35 +302,19 @@ async fn warn_of_unknown_parent(bot: &interbot::client::Bot, parent: BotId, outp
     }
 }
 
-/// Warns of options that are not in the configuration file, if a later start without them would do
-/// harm that the owner might not notice.
-fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
-    if used.proxy.is_some() && stored.proxy.is_none() {
-        output.warning(
-            "the configuration file has no `proxy`, so a start without this option dials directly",
-        );
-    }
-
-    let listens = |settings: &Settings| settings.listen().is_ok_and(|all| !all.is_empty());
-    if listens(used) && !listens(stored) {
-        output.warning(
-            "--listen applies to this start only; to keep it, set `listen` in config.toml, and \
-             remove `no-listen`",
-        );
-    }
-
-    // These determine where the other members can reach this bot.
-    for (name, differs) in [
-        ("advertise", used.advertise != stored.advertise),
-        ("serve-relay", used.serve_relay != stored.serve_relay),
-        ("relay", used.relay != stored.relay),
-        ("public-relays", used.public_relays != stored.public_relays),
-    ] {
-        if differs {
-            output.warning(&format!(
-                "--{name} applies to this start only; to keep it, set `{name}` in config.toml"
-            ));
-        }
+/// Warns of the settings in `config` that differ from those `stored` in its file.
+fn warn_of_unsaved_options(stored: &Settings, config: &Config, output: Output) {
+    let file = config.file();
+    for name in config.settings.differences(stored) {
+        let detail = match name {
+            "proxy" if stored.proxy.is_none() => "; a start without it dials directly",
+            "listen" if stored.no_listen => ", and remove `no-listen`",
+            _ => "",
+        };
+        output.warning(&format!(
+            "--{name} applies to this start only; to keep it, set `{name}` in {}{detail}",
+            file.display()
+        ));
     }
 }
 

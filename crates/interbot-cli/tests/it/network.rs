@@ -145,7 +145,11 @@ fn options_that_are_missing_from_the_configuration_file_are_pointed_out() {
     bot.stop();
     let process = bot.spawn("run --proxy socks5://127.0.0.1:1 --advertise a.onion:1");
     wait_until(|| process.stderr().contains("dials directly"));
-    wait_until(|| process.stderr().contains("set `advertise` in config.toml"));
+    wait_until(|| {
+        process
+            .stderr()
+            .contains("set `advertise` in bot/config.toml")
+    });
     let mut command = bot.command("systemd-unit");
     let status = command
         .env("INTERBOT_PROXY", "socks5://127.0.0.1:1")

@@ -130,6 +130,36 @@ fn settings_come_from_option_then_variable_then_file() {
 }
 
 #[test]
+fn each_option_that_is_not_saved_causes_one_warning() {
+    let mut bot = TestBot::create("ann");
+    let parent = format!("--parent {}", bot.run("id"));
+    bot.stop();
+    let warnings = |option: &str| {
+        let process = bot.spawn(&format!("create {option}"));
+        wait_until(|| process.stdout().contains("Started"));
+        process.stderr()
+    };
+
+    assert_eq!(warnings("--listen 127.0.0.1:0"), "");
+    for option in [
+        "--listen ws://127.0.0.1:0",
+        "--no-listen",
+        "--metrics 127.0.0.1:0",
+        "--transports tcp",
+        "--tls-cert cert.pem",
+        "--tls-key key.pem",
+        &parent,
+    ] {
+        let name = option[2..].split(' ').next().unwrap();
+        let expected = format!(
+            "warning: --{name} applies to this start only; to keep it, set `{name}` in \
+             bot/config.toml\n"
+        );
+        assert_eq!(warnings(option), expected);
+    }
+}
+
+#[test]
 fn data_directory_comes_from_config_file_or_platform() {
     let bot = TestBot::new();
     let run = |line| stdout(bot.command(line).env_remove("INTERBOT_DATA_DIR"));
