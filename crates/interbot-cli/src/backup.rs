@@ -62,6 +62,9 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
     {
         output.warning(&format!("{} is not in the backup", explicit.display()));
     }
+    if let Some(list) = &config.settings.members {
+        output.warning(&format!("{} is not in the backup", list.display()));
+    }
     Ok(())
 }
 

@@ -185,6 +185,9 @@ pub(crate) struct Settings {
     pub(crate) public_relays: bool,
     pub(crate) parent: Option<BotId>,
     pub(crate) metrics: Option<SocketAddr>,
+    /// Relative to the file. It is set if and only if `community` is.
+    pub(crate) members: Option<PathBuf>,
+    pub(crate) community: Option<String>,
 }
 
 fn one_or_many<'de, D: Deserializer<'de>>(value: D) -> std::result::Result<Vec<String>, D::Error> {
@@ -275,6 +278,8 @@ impl Settings {
             ("public-relays", self.public_relays != other.public_relays),
             ("parent", self.parent != other.parent),
             ("metrics", self.metrics != other.metrics),
+            ("members", self.members != other.members),
+            ("community", self.community != other.community),
         ]
         .into_iter()
         .filter_map(|(key, differs)| differs.then_some(key))
@@ -296,8 +301,22 @@ impl Settings {
             )
         })?;
 
+        if settings.members.is_some() != settings.community.is_some()
+            || settings.community.as_deref() == Some("")
+        {
+            return Err(invalid(format_args!(
+                "{}: a fixed member list needs both `members` and `community`",
+                file.display()
+            )));
+        }
+
         // Relative paths start at the file's directory.
-        for path in settings.tls_cert.iter_mut().chain(&mut settings.tls_key) {
+        let paths = [
+            &mut settings.tls_cert,
+            &mut settings.tls_key,
+            &mut settings.members,
+        ];
+        for path in paths.into_iter().flatten() {
             let joined = file.with_file_name("").join(&*path);
             *path = std::path::absolute(&joined).unwrap_or(joined);
         }
@@ -380,6 +399,35 @@ impl Config {
         write_file(&self.data_dir, FILE_NAME, &text)
             .context(format_args!("cannot write {}", file.display()))?;
         Ok(true)
+    }
+
+    /// Adds the fixed member list to `config.toml` and to `stored`, the settings of that file,
+    /// unless they name a list. Otherwise a later `run` would miss the removal of a member.
+    ///
+    /// Changes neither an explicit file nor a symbolic link, which other bots may share.
+    pub(crate) fn save_member_list(&self, stored: &mut Settings) -> Result<()> {
+        let file = self.file();
+        let is_new = self.settings.members.is_some() && stored.members.is_none();
+        if !is_new || self.explicit_file.is_some() || file.is_symlink() {
+            return Ok(());
+        }
+
+        // The owner's text is kept, with its comments.
+        let list = Settings {
+            members: self.settings.members.clone(),
+            community: self.settings.community.clone(),
+            ..Settings::default()
+        };
+        let mut text = toml::to_string(&list).map_err(invalid)?;
+        if file.exists() {
+            text = format!("{}\n{text}", read_text(&file)?.trim_end());
+        }
+        write_file(&self.data_dir, FILE_NAME, &text)
+            .context(format_args!("cannot write {}", file.display()))?;
+
+        stored.members = list.members;
+        stored.community = list.community;
+        Ok(())
     }
 }
 

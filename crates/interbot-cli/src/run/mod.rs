@@ -8,6 +8,7 @@
 //! unrelated to the setting `parent`, which names the only member that the bot dials in hub mode.
 
 mod embedded;
+mod fixed;
 mod input;
 mod log;
 mod migration;
@@ -16,7 +17,7 @@ mod network;
 pub(crate) mod relay;
 mod service;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -24,13 +25,12 @@ use interbot::BotId;
 use interbot::api::{ErrorKind, Rules};
 use interbot_host::{Builder, parse_invitation};
 
-use self::input::MemberList;
 pub(crate) use self::input::read_invitation;
 pub(crate) use self::migration::Migrator;
 pub(crate) use self::network::Network;
 use self::service::{Instance, Service};
 use crate::config::{Config, NetworkArgs, Settings};
-use crate::error::Result;
+use crate::error::{Context, Result};
 use crate::output::Output;
 use crate::verbs::{RULES_HELP, apply_rules};
 
@@ -85,6 +85,9 @@ pub(crate) enum StartVerb {
         #[command(flatten)]
         bot: BotArgs,
         /// A fixed member list, with one `ID[@HOST:PORT] [NAME]` per line. It replaces a stored one
+        ///
+        /// The first start saves the file's path and --community in config.toml, and the network
+        /// options too unless config.toml exists. Every later start reads the list again.
         #[arg(long, value_name = "FILE", requires = "community")]
         members: Option<PathBuf>,
         /// The name of the community with the fixed list, which is the same on all its bots
@@ -122,6 +125,16 @@ impl StartVerb {
         self.bot().rpc
     }
 
+    /// Returns the options `--members` and `--community`.
+    fn member_list(&self) -> Option<(&Path, &str)> {
+        match self {
+            Self::Run {
+                members, community, ..
+            } => members.as_deref().zip(community.as_deref()),
+            _ => None,
+        }
+    }
+
     /// Runs the bot until it stops.
     pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
         let start = async {
@@ -154,6 +167,14 @@ impl StartVerb {
             config.settings.listen_only_on_request();
         }
         config.settings.name = args.name.clone().or(config.settings.name);
+        // The path is saved, unless the list comes from a pipe, which cannot be read again.
+        if let Some((file, community)) = self.member_list()
+            && file.is_file()
+        {
+            let file = std::path::absolute(file).context("cannot resolve --members")?;
+            config.settings.members = Some(file);
+            config.settings.community = Some(community.into());
+        }
 
         // Read the invitation before `Service::new` installs the signal handlers, so that Ctrl-C
         // can still end a wait for standard input.
@@ -167,7 +188,10 @@ impl StartVerb {
         }
 
         let service = Service::new(config, output, args).await?;
-        let instance = self.start_bot(&service, &invitation, output).await?;
+        let instance = match self.start_fixed(&service, &stored, output).await? {
+            Some(instance) => instance,
+            None => self.start_bot(&service, &invitation, output).await?,
+        };
 
         // A member's name is in the member list, and the option does not change it. A parent
         // process passes the same options at every start, so with `--rpc` the warning would recur
@@ -183,19 +207,70 @@ impl StartVerb {
             ));
         }
 
-        // `create` and `join` save their options for a later `run`. With `--rpc` that is not
-        // needed, because the parent process passes them at every start.
+        self.save_options(&service.config, stored, output)?;
         if !args.rpc {
-            let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;
-            if !is_saved {
-                warn_of_unsaved_options(&stored, &service.config, output);
-            }
+            fixed::warn_of_unsaved_list(&instance.bot, &service.config, output).await;
         }
-
         if let Some(parent) = service.config.settings.parent {
             warn_of_unknown_parent(&instance.bot, parent, output).await;
         }
         Ok((service, instance))
+    }
+
+    /// Saves the options of a first start for a later `run`, and warns of those that are not saved.
+    /// `stored` has the settings of the configuration file.
+    fn save_options(&self, config: &Config, mut stored: Settings, output: Output) -> Result<()> {
+        // With `--rpc`, the parent process passes its network options at every start.
+        let only_resumes = matches!(self, Self::Run { members: None, .. });
+        if !self.is_rpc() && !only_resumes && config.save_if_new()? {
+            return Ok(());
+        }
+
+        // An existing file may be read-only, as in a container. That must not stop the bot.
+        if let Err(error) = config.save_member_list(&mut stored) {
+            output.warning(&error.message);
+        }
+        if !self.is_rpc() {
+            warn_of_unsaved_options(&stored, config, output);
+        }
+        Ok(())
+    }
+
+    /// Starts the bot with the fixed member list of the options, or else of the `stored` settings.
+    /// Returns `None` if there is no list, or it no longer applies.
+    async fn start_fixed(
+        &self,
+        service: &Service,
+        stored: &Settings,
+        output: Output,
+    ) -> Result<Option<Instance>> {
+        let saved = stored.members.as_deref().zip(stored.community.as_deref());
+        let Some((file, community)) = self.member_list().or(saved) else {
+            return Ok(None);
+        };
+
+        match fixed::start(service, file, community).await {
+            Ok(instance) => {
+                if matches!(self, Self::Join { .. }) {
+                    warn_of_ignored_invitation("this bot has a fixed member list", output);
+                }
+                Ok(Some(instance))
+            }
+            // A bot that has migrated still has the list in its configuration file.
+            Err(error)
+                if error.kind == ErrorKind::WrongCommunity
+                    && saved.is_some()
+                    && fixed::has_voted_membership(&service.config.data_dir).await? =>
+            {
+                output.warning(&format!(
+                    "the member list is ignored, because this bot is in a community with voting; \
+                     remove `members` and `community` from {}",
+                    service.config.file().display()
+                ));
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Creates, joins or resumes the community, as the subcommand says. Only `join` has an
@@ -229,17 +304,6 @@ impl StartVerb {
                     .await
             }
 
-            Self::Run {
-                members: Some(file),
-                community: Some(community),
-                ..
-            } => {
-                // With a member list, the builder would create a missing key. That key would not be
-                // on the list, and `run` must never create one.
-                crate::keys::require(&service.config.data_dir)?;
-                let builder = with_members(builder, community, MemberList::read(file)?);
-                service.start(builder).await
-            }
             // By default, the builder resumes the stored community.
             Self::Run { .. } => service.start(builder).await,
         }
@@ -256,9 +320,7 @@ impl StartVerb {
     ) -> Result<Instance> {
         let resume = async |reason: &str| {
             let instance = service.start(service.builder()).await?;
-            output.warning(&format!(
-                "the invitation is ignored, because {reason}; to use it, run `interbot migrate -`"
-            ));
+            warn_of_ignored_invitation(reason, output);
             Ok(instance)
         };
 
@@ -291,6 +353,12 @@ impl StartVerb {
     }
 }
 
+fn warn_of_ignored_invitation(reason: &str, output: Output) {
+    output.warning(&format!(
+        "the invitation is ignored, because {reason}; to use it, run `interbot migrate -`"
+    ));
+}
+
 async fn warn_of_unknown_parent(bot: &interbot::client::Bot, parent: BotId, output: Output) {
     let members = bot.members().await.unwrap_or_default();
     let is_member = |id| members.iter().any(|member| member.id == id);
@@ -316,18 +384,4 @@ fn warn_of_unsaved_options(stored: &Settings, config: &Config, output: Output) {
             file.display()
         ));
     }
-}
-
-fn with_members(builder: Builder, community: &str, list: MemberList) -> Builder {
-    let builder = builder
-        .fixed_members(community, list.members)
-        .configure(move |options| {
-            options.former_members = list.former_members;
-            options.quota = list.quota;
-        });
-    list.addresses
-        .into_iter()
-        .fold(builder, |builder, (id, address)| {
-            builder.connect(id, address)
-        })
 }

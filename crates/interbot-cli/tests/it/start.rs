@@ -297,6 +297,88 @@ fn invalid_member_list_error_names_the_line() {
 }
 
 #[test]
+fn restart_reads_the_member_list_again() {
+    let eve = TestBot::new().run("keygen");
+    for config in [None, Some("no-listen = true # by hand")] {
+        let mut bot = TestBot::new();
+        let id = bot.run("keygen");
+        if let Some(text) = config {
+            bot.write("bot/config.toml", text);
+        }
+        bot.write("members", format!("{id}{eve}"));
+        bot.start("run --no-listen --members members --community c");
+        bot.stop();
+        let saved = fs::read_to_string(bot.path("bot/config.toml")).unwrap();
+        assert!(saved.starts_with(config.unwrap_or("no-listen")), "{saved}");
+
+        for (line, entry, members) in [("run", "former", 1), ("create", "", 2)] {
+            bot.write("members", format!("{id}{entry} {eve}"));
+            assert_eq!(bot.start(line)["status"]["members"], members);
+        }
+        bot.fails("backup file", 0, "members is not in the backup");
+    }
+}
+
+#[test]
+fn unusable_member_list_stops_the_start_and_changes_nothing() {
+    let mut bot = TestBot::new();
+    let list = bot.run("keygen") + &TestBot::new().run("keygen");
+    let first = "run --no-listen --members members --community c";
+    bot.fails(first, 4, "every start needs the member list");
+    assert!(!bot.path("bot/config.toml").exists());
+    bot.write("members", list);
+    bot.start(first);
+    bot.stop();
+
+    bot.write("members", "nonsense");
+    bot.fails("run", 2, "members:1: ");
+    fs::remove_file(bot.path("members")).unwrap();
+    bot.fails("run", 4, "`members` in bot/config.toml");
+    bot.write("bot/list", bot.run("id"));
+    for (config, expected) in [
+        ("members = 'list'", "needs both"),
+        ("members = 'list'\ncommunity = ''", "needs both"),
+        ("members = 'list'\ncommunity = 'typo'", "community"),
+    ] {
+        bot.write("bot/config.toml", config);
+        bot.fails("run --no-listen", 2, expected);
+    }
+
+    bot.write("bot/config.toml", "no-listen = true");
+    let process = bot.spawn("run");
+    wait_until(|| process.stderr().contains("misses any edit"));
+    assert_eq!(bot.json("status")["members"], 2);
+}
+
+#[test]
+fn member_list_is_not_saved_in_a_file_that_bots_may_share() {
+    let bot = TestBot::new();
+    bot.write("members", bot.run("keygen"));
+    bot.write("shared.toml", "no-listen = true");
+    std::os::unix::fs::symlink("../shared.toml", bot.path("bot/config.toml")).unwrap();
+    for option in ["", "--config shared.toml"] {
+        let process = bot.spawn(&format!("run --members members --community c {option}"));
+        wait_until(|| process.stdout().contains("Started"));
+        assert!(process.stderr().contains("--members applies to this start"));
+    }
+}
+
+#[test]
+fn saved_member_list_is_ignored_after_a_move() {
+    let ann = TestBot::create("ann");
+    let mut bob = TestBot::new();
+    bob.write("members", bob.run("keygen"));
+    bob.start("run --no-listen --members members --community c");
+    bob.run(&format!("migrate {}", ann.run("invite --role learner")));
+    wait_for(|| bob.try_run("migrate").filter(|it| it.contains("has moved")));
+    bob.stop();
+
+    let process = bob.spawn("run --no-listen");
+    bob.run("ready --timeout 90s");
+    assert!(process.stderr().contains("the member list is ignored"));
+}
+
+#[test]
 fn repeated_join_resumes_in_the_community_to_which_the_bot_has_moved() {
     let ann = TestBot::create("ann");
     let zed = TestBot::create("zed");
