@@ -103,9 +103,16 @@ impl Cli {
 
     pub(crate) async fn execute(self) -> Result<()> {
         let output = self.output();
+        let needs_settings = matches!(
+            self.verb,
+            Verb::Start(_) | Verb::Tool(ToolVerb::SystemdUnit(_))
+        );
 
         // Both are lazy, because some subcommands need no running bot, and some no configuration.
-        let config = || Config::load(&self.config);
+        let config = || match needs_settings {
+            true => Config::load(&self.config),
+            false => Config::load_leniently(&self.config, output),
+        };
         let session = async || Session::connect(&config()?.data_dir, output).await;
 
         match self.verb {

@@ -17,6 +17,7 @@ use interbot_host::{DataDir, ListenAddress};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Context, Result, invalid};
+use crate::output::Output;
 use crate::run::relay::is_relay;
 
 /// The name of the configuration file in the data directory.
@@ -338,7 +339,34 @@ impl Config {
     /// which `--config` names, or else from `config.toml` in that directory. The two are never
     /// merged.
     pub(crate) fn load(args: &ConfigArgs) -> Result<Self> {
-        let explicit = args.config.as_deref().map(Settings::read).transpose()?;
+        Self::load_with(args, Settings::read)
+    }
+
+    /// Like [`load`](Self::load), for a subcommand that starts no bot. A mistake in the file causes
+    /// only a warning, so that the owner can still stop the bot or back it up.
+    pub(crate) fn load_leniently(args: &ConfigArgs, output: Output) -> Result<Self> {
+        Self::load_with(args, |file| {
+            let error = match Settings::read(file) {
+                Ok(settings) => return Ok(settings),
+                Err(error) => error,
+            };
+
+            // If the mistake may be in `data-dir`, the default directory could be another bot's.
+            let data_dir = salvage_data_dir(file);
+            if args.config.is_some() && args.data_dir.is_none() && data_dir.is_none() {
+                return Err(error.with_hint("correct that file, or add --data-dir"));
+            }
+
+            output.warning(&format!("the bot's next start will fail: {error}"));
+            Ok(Settings {
+                data_dir,
+                ..Settings::default()
+            })
+        })
+    }
+
+    fn load_with(args: &ConfigArgs, read: impl Fn(&Path) -> Result<Settings>) -> Result<Self> {
+        let explicit = args.config.as_deref().map(&read).transpose()?;
 
         // `--data-dir` takes precedence over `data-dir` in the explicit file. A relative path there
         // starts at the directory of that file.
@@ -362,7 +390,7 @@ impl Config {
         let file = data_dir.join(FILE_NAME);
         let settings = match explicit {
             Some(settings) => settings,
-            None if file.exists() => Settings::read(&file)?,
+            None if file.exists() => read(&file)?,
             None => Settings::default(),
         };
         Ok(Self {
@@ -429,6 +457,13 @@ impl Config {
         stored.community = list.community;
         Ok(())
     }
+}
+
+/// Returns the `data-dir` of an invalid configuration file, if that line is valid.
+fn salvage_data_dir(file: &Path) -> Option<PathBuf> {
+    let text = read_text(file).ok()?;
+    text.lines()
+        .find_map(|line| toml::from_str::<Settings>(line).ok()?.data_dir)
 }
 
 fn default_data_dir() -> Result<PathBuf> {

@@ -175,6 +175,27 @@ fn data_directory_comes_from_config_file_or_platform() {
 }
 
 #[test]
+fn mistake_in_the_configuration_file_prevents_only_a_start() {
+    let bot = TestBot::create("ann");
+    for (text, status) in [("listen = [\ndata-dir = 'bot'", 0), ("dta-dir = 'bot'", 2)] {
+        bot.write("explicit.toml", text);
+        let mut command = bot.command("status --config explicit.toml");
+        let mut process = Process::spawn(command.env_remove("INTERBOT_DATA_DIR"));
+        assert_eq!(process.wait(), Some(status), "{}", process.stderr());
+    }
+
+    bot.write("bot/config.toml", "lisen = '127.0.0.1:1'");
+    for (line, status) in [
+        ("backup file", 0),
+        ("stop", 0),
+        ("run", 2),
+        ("systemd-unit", 2),
+    ] {
+        bot.fails(line, status, "config.toml:1: unknown field `lisen`");
+    }
+}
+
+#[test]
 fn wrapped_invitation_is_read_from_standard_input() {
     let (ann, bob) = (TestBot::create("ann"), TestBot::new());
     let invitation = ann.run("invite");
