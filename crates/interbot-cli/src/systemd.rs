@@ -84,6 +84,8 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
         ""
     };
 
+    let environment = certificate_environment()?;
+
     // The prefix `:` in ExecStart disables the expansion of variables.
     let unit = format!(
         "\
@@ -98,7 +100,7 @@ RequiresMountsFor={dir}
 Type=exec
 ExecStart=:{program} {arguments}
 User={user}
-Restart=on-failure
+{environment}Restart=on-failure
 RestartSec=10
 # Status 2 means that the configuration is wrong or the data directory is empty.
 RestartPreventExitStatus=2
@@ -116,20 +118,42 @@ WantedBy=multi-user.target"
     output.print(&unit, || unit.clone())
 }
 
-/// Returns the absolute form of `path` as one quoted word of a unit file, with specifiers escaped.
-///
-/// Rejects the characters that systemd cannot represent in all directives.
+/// Returns the lines that give the service this process's certificate authorities, for which the
+/// configuration file has no setting.
+fn certificate_environment() -> Result<String> {
+    let mut lines = String::new();
+    for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
+        // The service has another working directory. An empty path has no absolute form.
+        let value = std::env::var_os(name).unwrap_or_default();
+        let paths = std::env::split_paths(&value)
+            .filter_map(|path| std::path::absolute(path).ok())
+            .map(|path| escape(&path))
+            .collect::<Result<Vec<_>>>()?;
+        if !paths.is_empty() {
+            lines += &format!("Environment=\"{name}={}\"\n", paths.join(":"));
+        }
+    }
+    Ok(lines)
+}
+
+/// Returns the absolute form of `path` as one quoted word of a unit file.
 fn quote(path: &Path) -> Result<String> {
     let absolute = path
         .canonicalize()
         .context(format_args!("cannot resolve {}", path.display()))?;
+    Ok(format!("\"{}\"", escape(&absolute)?))
+}
+
+/// Escapes the specifiers in `path`. Rejects the characters that systemd cannot represent in all
+/// directives.
+fn escape(path: &Path) -> Result<String> {
     let is_supported =
         |text: &&str| !text.contains(|c: char| c.is_control() || "\"'\\".contains(c));
-    let text = absolute.to_str().filter(is_supported).ok_or_else(|| {
-        invalid(format_args!("{absolute:?} cannot be used in a unit"))
+    let text = path.to_str().filter(is_supported).ok_or_else(|| {
+        invalid(format_args!("{path:?} cannot be used in a unit"))
             .with_hint("use a path in UTF-8 without control characters, quotes or backslashes")
     })?;
-    Ok(format!("\"{}\"", text.replace('%', "%%")))
+    Ok(text.replace('%', "%%"))
 }
 
 fn parse_user(text: &str) -> std::result::Result<String, &'static str> {

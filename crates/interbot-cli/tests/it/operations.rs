@@ -89,6 +89,21 @@ fn systemd_unit_grants_a_capability_only_for_a_privileged_port() {
 }
 
 #[test]
+fn systemd_unit_keeps_the_certificate_authorities() {
+    let bot = TestBot::new();
+    bot.run("keygen");
+    assert!(!bot.run("systemd-unit").contains("Environment="));
+
+    let variables = [("SSL_CERT_FILE", "ca.pem"), ("SSL_CERT_DIR", "/a:/%b")];
+    let unit = crate::support::stdout(bot.command("systemd-unit").envs(variables));
+    let expected = format!(
+        "\nEnvironment=\"SSL_CERT_FILE={}/ca.pem\"\nEnvironment=\"SSL_CERT_DIR=/a:/%%b\"\n",
+        bot.path("").canonicalize().unwrap().display()
+    );
+    assert!(unit.contains(&expected), "{unit}");
+}
+
+#[test]
 fn systemd_unit_escapes_or_rejects_its_inputs() {
     let bot = TestBot::new();
     bot.fails("systemd-unit", 2, "holds no key");
