@@ -1,67 +1,46 @@
 //! The diagnostic log on standard error, which `RUST_LOG` selects.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::mpsc::{self, SyncSender};
-use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+
+use crate::log_queue::LogQueue;
 
 /// What is logged without `RUST_LOG`. iroh's sockets report errors even during an ordinary restart,
 /// and the plugins would pass those on to the bot's owner.
 const DEFAULT_LOG_FILTER: &str = "error,iroh::socket=off";
-/// Maximum number of lines that wait for a slow reader. Further ones are dropped.
-const QUEUE_LEN: usize = 4_096;
-/// How long the program waits at its end for the remaining lines to be written.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-enum Message {
-    Line(Vec<u8>),
-    Flush(mpsc::Sender<()>),
-}
-
-/// Writes on a thread of its own, so that a full disk or a blocked or closed pipe does not affect
-/// the bot.
 #[derive(Clone)]
-pub(crate) struct Diagnostics(SyncSender<Message>);
+pub(crate) struct Diagnostics(LogQueue<Vec<u8>>);
 
 impl Diagnostics {
-    /// Starts the thread, and installs the global `tracing` subscriber.
+    /// Installs the global `tracing` subscriber.
     pub(crate) fn start() -> Self {
-        let (sender, messages) = mpsc::sync_channel(QUEUE_LEN);
-        std::thread::spawn(move || {
-            for message in messages {
-                match message {
-                    Message::Line(line) => drop(io::stderr().write_all(&line)),
-                    Message::Flush(done) => drop(done),
-                }
-            }
-        });
+        let queue = LogQueue::start(|line: Vec<u8>| drop(io::stderr().write_all(&line)));
 
         let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
             Ok(directives) if !directives.is_empty() => EnvFilter::new(directives),
             _ => EnvFilter::new(DEFAULT_LOG_FILTER),
         };
-        let writer = Self(sender.clone());
+        let writer = Self(queue.clone());
         tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_ansi(io::stderr().is_terminal())
             .with_writer(move || writer.clone())
             .init();
-        Self(sender)
+        Self(queue)
     }
 
-    /// Waits until the queued lines are written, or for [`FLUSH_TIMEOUT`].
+    /// Waits briefly for the queued lines to be written.
     pub(crate) fn finish(self) {
-        let (done, flushed) = mpsc::channel();
-        let _ = self.0.try_send(Message::Flush(done));
-        let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
+        self.0.flush();
     }
 }
 
 /// Never fails, because the subscriber would report that with `eprintln!`, which can panic.
 impl Write for Diagnostics {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let _ = self.0.try_send(Message::Line(line.into()));
+        self.0.push(line.into());
         Ok(line.len())
     }
 

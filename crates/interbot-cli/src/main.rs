@@ -27,6 +27,7 @@ mod doctor;
 mod error;
 mod http;
 mod keys;
+mod log_queue;
 mod output;
 mod rpc;
 mod run;
