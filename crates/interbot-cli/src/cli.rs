@@ -109,9 +109,12 @@ impl Cli {
         );
 
         // Both are lazy, because some subcommands need no running bot, and some no configuration.
-        let config = || match needs_settings {
-            true => Config::load(&self.config),
-            false => Config::load_leniently(&self.config, output),
+        let config = || {
+            if needs_settings {
+                Config::load(&self.config)
+            } else {
+                Config::load_leniently(&self.config, output)
+            }
         };
         let session = async || Session::connect(&config()?.data_dir, output).await;
 
