@@ -36,7 +36,7 @@ pub(crate) enum Confidence {
     Unknown,
     /// It has an earlier version, but may have missed a later one.
     Probable,
-    /// It has stored the user's change, and so has the version which that replaced.
+    /// The user has made the change through this bot, which therefore has the previous version.
     Certain,
 }
 

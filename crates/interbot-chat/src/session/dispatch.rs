@@ -101,10 +101,10 @@ impl Chat {
     /// question to a language model. All bots must pass the same text, or an id.
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
-    /// replied, or after two minutes. Until then, another bot takes over if it drops the
-    /// responder, and after three seconds if it dies. A private message needs no claim. A reader
-    /// gets `Some` if no other bot holds the message after a second, or drops it soon after. A
-    /// former member always does.
+    /// replied, or after two minutes. Until then, another bot takes over if the first drops the
+    /// responder, or three seconds after it dies. A private message needs no claim. A reader gets
+    /// `Some` if no other bot holds the message after a second, or drops it soon after. A former
+    /// member always does.
     ///
     /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
     /// from a bot of the community always yields `None`, which prevents loops. So does one from a
@@ -155,7 +155,12 @@ impl Chat {
         // yet: like any other error, it becomes the reply below.
         let command = self.admit(now, &invocation, &message).await;
         let is_admitted = command.is_ok();
-        let command = async { self.prepare(command?, &message, task.as_ref()).await }.await;
+
+        // Wait for the bots that may have more versions of a factoid.
+        let command = match command {
+            Ok(command) => self.prepare(command, &message, task.as_ref()).await,
+            Err(refusal) => Err(refusal),
+        };
         let is_left_to_others = is_admitted && command.is_err();
 
         let mut responder = Responder::new(self, message.clone(), CLAIM_TIMEOUT);

@@ -1,7 +1,7 @@
 //! Leaves `history`, `undo` and `revert` to the bots that have a factoid's earlier versions.
 //!
 //! Those versions are not replicated: a bot that is new or was offline lacks some, and cannot tell
-//! which. Only the bot that has stored a change is sure to have the version which that replaced.
+//! which. Only the bot through which a change was made is sure to have the previous version.
 //! So the less a bot knows, the longer it waits for the others.
 
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
 use crate::facts::{Confidence, FactVersion, Revert};
 use crate::message::Message;
 
-/// The head start of each [`Rank`] over the next. Even the last bids before a bot with an error.
+/// The head start of each [`Rank`] over the next. Three of these are shorter than the delay of an
+/// error, so that even a bot of the last rank bids before one that cannot execute the command.
 const RANK_INTERVAL: Duration = Duration::from_millis(600);
 
 /// A bot's place in the order of bidding.
@@ -80,7 +81,7 @@ impl Chat {
                 let rank = match version {
                     // The number comes from the bot that has answered `history`.
                     Some(_) => self.rank(&history),
-                    None if self.has_stored_current(&history) => Rank::First,
+                    None if self.wrote_current(&history) => Rank::First,
                     None => Rank::Third,
                 };
                 self.wait_for_turn(rank).await?;
@@ -89,10 +90,9 @@ impl Chat {
             // claim's winner forgets the rest, and answers.
             Command::Revert(user) => {
                 let revert = Revert::plan(&facts, user, REVERT_PERIOD, &message.nick).await?;
-                self.spawn(
-                    self.clone()
-                        .assist(task.main_task().clone(), revert.clone()),
-                );
+                let task = task.main_task().clone();
+                self.spawn(self.clone().assist(task, revert.clone()));
+
                 let user = user.clone();
                 return Ok(Prepared::SharedRevert { user, revert });
             }
@@ -104,14 +104,15 @@ impl Chat {
     /// Ranks this bot by its `history` of a factoid, of which a channel is shown three versions.
     fn rank(&self, history: &[FactVersion]) -> Rank {
         match history.len() {
-            3.. if self.has_stored_current(history) => Rank::First,
+            3.. if self.wrote_current(history) => Rank::First,
             3.. => Rank::Second,
             2 => Rank::Third,
             _ => Rank::Last,
         }
     }
 
-    fn has_stored_current(&self, history: &[FactVersion]) -> bool {
+    /// Returns `true` if the latest change was made through this bot.
+    fn wrote_current(&self, history: &[FactVersion]) -> bool {
         history
             .first()
             .is_some_and(|it| it.bot.id == self.bot().id())
@@ -151,7 +152,7 @@ impl Chat {
             // A round lasts for as long as the other bots make progress.
             let mut previous = usize::MAX;
             let mut remaining = revert.remaining().await?;
-            while (1..previous).contains(&remaining) {
+            while remaining > 0 && remaining < previous {
                 self.yield_for(HEAD_START).await?;
                 previous = remaining;
                 remaining = revert.remaining().await?;
