@@ -128,9 +128,14 @@ impl Fact {
         (!self.text.is_empty()).then_some(self)
     }
 
-    /// Returns `true` if an undo or a revert has forgotten the factoid.
-    fn is_forgotten_by_undo(&self) -> bool {
-        self.text.is_empty() && self.editor.is_some()
+    /// Returns `true` if a revert has forgotten the factoid at a bot that may have lacked its text.
+    fn is_provisionally_forgotten(&self) -> bool {
+        self.text.is_empty() && self.by.is_empty() && self.editor.is_some()
+    }
+
+    /// Returns `true` if both texts stem from the same write. Locking and unlocking do not count.
+    fn is_same_change(&self, other: &Self) -> bool {
+        self.text == other.text && self.changed_at == other.changed_at
     }
 
     /// Returns the user whose undo or revert has led to this text, if any.
@@ -138,7 +143,7 @@ impl Fact {
         // Locking and unlocking set `editor` too, but keep `changed_at`. So the oldest version with
         // this text and time is the one that wrote or restored the text.
         let mut facts = history.iter().filter_map(|version| version.fact.as_ref());
-        let origin = facts.rfind(|it| it.text == self.text && it.changed_at == self.changed_at);
+        let origin = facts.rfind(|it| it.is_same_change(self));
         let origin = origin.unwrap_or(self);
         origin.editor.as_deref().filter(|_| !origin.locked)
     }

@@ -49,8 +49,8 @@ pub(crate) struct Revert {
     since: UnixMillis,
     /// The user who has asked for it.
     by: String,
-    /// The factoids to revert, with their texts at the start.
-    targets: Vec<(Key, String)>,
+    /// The factoids to revert, as they were at the start.
+    targets: Vec<(Key, Fact)>,
     report: RevertReport,
 }
 
@@ -98,7 +98,7 @@ impl Revert {
         Ok(revert)
     }
 
-    /// Records a factoid as a target or as skipped, unless it is as it was before the user came.
+    /// Records a factoid as a target or as skipped, if the user has changed it.
     async fn classify(&mut self, current: Fact) -> Result<(), Error> {
         let key: Key = current.key.parse()?;
         let history = self.facts.history(&key).await?;
@@ -106,19 +106,23 @@ impl Revert {
             return Ok(());
         };
 
+        // A target may already have its earlier text. That is written again all the same, or a bot
+        // with fewer versions would forget it or restore an older one.
+        let is_repeated = last_change == 1 && current.is_provisionally_forgotten();
+        let is_superseded = !self.involves_user(&current) && !is_repeated;
+        if !is_superseded && !current.locked {
+            self.targets.push((key, current));
+            return Ok(());
+        }
+
         let (earlier, confidence) = self.before_changes(&history);
         if confidence > Confidence::Unknown && text_of(earlier.as_ref()) == current.text {
             return Ok(());
         }
-
-        // An earlier revert may have forgotten the factoid only because its bot lacked the text.
-        let is_repeated = last_change == 1 && current.is_forgotten_by_undo();
-        if !self.involves_user(&current) && !is_repeated {
+        if is_superseded {
             self.report.superseded.push(key);
-        } else if current.locked {
-            self.report.locked.push(key);
         } else {
-            self.targets.push((key, current.text));
+            self.report.locked.push(key);
         }
         Ok(())
     }
@@ -131,11 +135,20 @@ impl Revert {
                 continue;
             };
 
-            // A text that another bot has restored meanwhile stays, and so does a user's change.
-            let is_pending = current.text == *unwanted || current.is_forgotten_by_undo();
-            let is_change = text_of(earlier.as_ref()) != current.text;
-            if confidence >= min && is_pending && is_change && !current.locked {
+            // What another bot has restored meanwhile stays, and so does another user's change.
+            let is_rewritten = current.editor.is_none() && self.involves_user(&current);
+            let is_pending = current.is_same_change(unwanted)
+                || is_rewritten
+                || current.is_provisionally_forgotten();
+            if confidence < min || !is_pending || current.locked {
+                continue;
+            }
+
+            if earlier.is_some() || confidence == Confidence::Certain {
                 self.facts.restore(key, earlier, &self.by).await?;
+            } else if !current.text.is_empty() {
+                let provisional = Fact::new(key.to_string(), "", "");
+                self.facts.restore(key, Some(provisional), &self.by).await?;
             }
         }
         Ok(())
@@ -145,8 +158,8 @@ impl Revert {
     pub(crate) async fn remaining(&self) -> Result<usize, Error> {
         let mut count = 0;
         for (key, unwanted) in &self.targets {
-            let current = self.facts.get(key).await?;
-            count += usize::from(text_of(current.as_ref()) == unwanted);
+            let current = self.facts.stored(key).await?;
+            count += usize::from(current.is_some_and(|it| it.is_same_change(unwanted)));
         }
         Ok(count)
     }
@@ -158,12 +171,14 @@ impl Revert {
         let mut report = self.report;
         for (key, unwanted) in self.targets {
             match self.facts.get(&key).await? {
-                None if unwanted.is_empty() => report.still_forgotten.push(key),
+                None if unwanted.text.is_empty() => report.still_forgotten.push(key),
                 None => report.forgotten.push(key),
-                Some(fact) if fact.text != unwanted => report.restored.push(key),
                 // A user has intervened since the start.
+                Some(fact) if fact.editor.is_none() => report.superseded.push(key),
+                Some(fact) if fact.text != unwanted.text => report.restored.push(key),
                 Some(fact) if fact.locked => report.locked.push(key),
-                Some(_) => report.superseded.push(key),
+                // The user had only repeated the earlier text.
+                Some(_) => {}
             }
         }
         Ok(report)

@@ -171,6 +171,76 @@ fn second_revert_restores_what_a_new_bot_has_forgotten() {
 }
 
 #[test]
+fn revert_keeps_a_text_that_the_vandal_has_only_repeated() {
+    for commands in [
+        &["learn tea = good"][..],
+        &["undo tea #1"],
+        &["learn tea = spam", "undo tea"],
+    ] {
+        Sim::run(1, async |sim| {
+            let [old] = community(&sim, ["old"]).await;
+            old.ask("cleo", "learn tea = good").await;
+            for command in commands {
+                old.ask("eve", command).await;
+            }
+            let new = admit(&sim, &old, "new", InvitedRole::Learner).await;
+
+            let answers = say_in_turn(&sim, &[&new, &old], "dan", "!revert eve").await;
+            assert_eq!(answers, ["Reverted 0 factoids that eve had changed."]);
+            assert_eq!(text(&old, "tea").await, "good", "{commands:?}");
+        });
+    }
+}
+
+#[test]
+fn revert_does_not_bring_back_a_text_that_was_forgotten_before_the_vandal_came() {
+    for is_forgotten_again in [false, true] {
+        Sim::run(1, async |sim| {
+            let [online, offline] = community(&sim, ["online", "offline"]).await;
+            online.ask("mallory", "learn cleo = her address").await;
+            sim.stop(&offline.bot).await;
+            online.ask("cleo", "forget cleo").await;
+            online.ask("eve", "learn cleo = spam").await;
+            if is_forgotten_again {
+                online.ask("eve", "forget cleo").await;
+            }
+            sim.sleep(seconds(600)).await;
+            let offline = ChatBot::open(&sim, &sim.restart(&offline.bot).await, "offline");
+            sim.sleep(seconds(60)).await;
+
+            for moderator in ["ann", "dan"] {
+                say_in_turn(&sim, &[&offline, &online], moderator, "!revert eve").await;
+                assert_eq!(text(&online, "cleo").await, "");
+            }
+        });
+    }
+}
+
+#[test]
+fn revert_does_not_take_a_new_text_for_a_restored_one() {
+    for (user, expected, ending) in [
+        ("eve", "", "no earlier text was found: `pills`."),
+        ("cleo", "new", "changed by another user since: `pills`."),
+    ] {
+        Sim::run(1, async |sim| {
+            let [bot] = community(&sim, ["teabot"]).await;
+            bot.ask("eve", "learn pills = spam").await;
+            let rewrite = async {
+                sim.sleep(seconds(1)).await;
+                let key = "pills".parse().unwrap();
+                Facts::new(&bot.bot).learn(&key, "new", user).await.unwrap();
+            };
+            let bots = [&bot];
+            let revert = say_in_turn(&sim, &bots, "dan", "!revert eve");
+            let (answers, ()) = futures_util::future::join(revert, rewrite).await;
+
+            assert_contains(&answers[0], ending);
+            assert_eq!(text(&bot, "pills").await, expected);
+        });
+    }
+}
+
+#[test]
 fn revert_is_finished_by_another_bot_if_the_first_dies() {
     Sim::run(1, async |sim| {
         let [old, new] = old_and_new_bot(&sim).await;
