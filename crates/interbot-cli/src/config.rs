@@ -429,13 +429,13 @@ impl Config {
         Ok(true)
     }
 
-    /// Adds the fixed member list to `config.toml` and to `stored`, the settings of that file,
-    /// unless they name a list. Otherwise a later `run` would miss the removal of a member.
+    /// Adds the fixed member list to `config.toml` and to `stored`, the settings of that file, in
+    /// place of an earlier one. Otherwise a later `run` would miss the removal of a member.
     ///
     /// Changes neither an explicit file nor a symbolic link, which other bots may share.
     pub(crate) fn save_member_list(&self, stored: &mut Settings) -> Result<()> {
         let file = self.file();
-        let is_new = self.settings.members.is_some() && stored.members.is_none();
+        let is_new = self.settings.members != stored.members;
         if !is_new || self.explicit_file.is_some() || file.is_symlink() {
             return Ok(());
         }
@@ -448,7 +448,15 @@ impl Config {
         };
         let mut text = toml::to_string(&list).map_err(invalid)?;
         if file.exists() {
-            text = format!("{}\n{text}", read_text(&file)?.trim_end());
+            let old = read_text(&file)?;
+            let kept: Vec<_> = old.lines().filter(|it| !sets_member_list(it)).collect();
+            text = format!("{}\n{text}", kept.join("\n").trim_end());
+        }
+
+        // A value that spans several lines has not been removed.
+        if toml::from_str::<Settings>(&text).is_err() {
+            let message = format!("cannot replace `members` in {}", file.display());
+            return Err(invalid(message));
         }
         write_file(&self.data_dir, FILE_NAME, &text)
             .context(format_args!("cannot write {}", file.display()))?;
@@ -457,6 +465,11 @@ impl Config {
         stored.community = list.community;
         Ok(())
     }
+}
+
+/// Returns `true` if this line of a configuration file sets `members` or `community`.
+fn sets_member_list(line: &str) -> bool {
+    toml::from_str::<Settings>(line).is_ok_and(|it| it.members.is_some() || it.community.is_some())
 }
 
 /// Returns the `data-dir` of an invalid configuration file, if that line is valid.

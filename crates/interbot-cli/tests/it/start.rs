@@ -385,6 +385,24 @@ fn member_list_is_not_saved_in_a_file_that_bots_may_share() {
 }
 
 #[test]
+fn restart_does_not_return_to_a_replaced_member_list() {
+    let eve = TestBot::new().run("keygen");
+    let mut bot = TestBot::new();
+    let id = bot.run("keygen");
+    bot.write("old", format!("{id}{eve}"));
+    bot.write("new", format!("{id}former {eve}"));
+    bot.start("run --no-listen --members old --community c");
+    bot.start("run --members new --community c");
+    assert_eq!(bot.start("run")["status"]["members"], 1);
+
+    // A file that cannot be edited line by line stays valid.
+    let config = "no-listen = true\ncommunity = 'c'\nmembers = '''\n../old'''";
+    bot.write("bot/config.toml", config);
+    bot.start("run --members new --community c");
+    bot.start("run");
+}
+
+#[test]
 fn saved_member_list_is_ignored_after_a_move() {
     let ann = TestBot::create("ann");
     let mut bob = TestBot::new();
