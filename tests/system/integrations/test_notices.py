@@ -105,3 +105,29 @@ def test_sopel_keeps_its_notices_for_the_owners_account(testbed):
     owner.expect(contains="ceylon", command="NOTICE")
     assert len(owner.find(contains="assam")) == 1
     assert not stranger.find(contains="ceylon")
+
+
+def test_sopel_keeps_only_the_last_twenty_notices(testbed):
+    # The session limits the rate of real notices, so a plugin makes them up.
+    code = """
+        from interbot.types import NotifyOwnersChatEvent
+
+        @plugin.command("flood")
+        def flood(bot, trigger):
+            for number in range(30):
+                event = NotifyOwnersChatEvent(text=f"news {number}")
+                bot.memory["interbot"].session.handle_event(event)
+            bot.say("flooded")
+    """
+    server = ServerWithAccounts(testbed)
+    start_beside_a_voter(server, "sopel", core="owner_account = annie", code=code)
+    server.ann.ask("bot", "!flood", "flooded")
+    # This answer is queued behind the notices.
+    server.ann.ask("bot", "interbot members", "voter")
+
+    owner = server.user("ann_", channel="#milk")
+    server.log_in(owner, "annie")
+    owner.send(f"JOIN {CHANNEL}")
+    for number in range(10, 30):
+        owner.expect(contains=f"news {number}", command="NOTICE")
+    assert len(owner.find(contains="news")) == 20
