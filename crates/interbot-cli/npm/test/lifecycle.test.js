@@ -72,6 +72,20 @@ test("connect outlasts many restarts, and fails after a long outage", async (t) 
   assert.match(warnings.at(-1), /^giving up on the bot: no bot is running/);
 });
 
+test("a child that asks for a restart after the last attempt is a failure", async (t) => {
+  const ann = await openBot(t, "ann");
+  const bob = await openBot(t, "bob");
+  for (let attempt = 0; attempt < 8; attempt++) {
+    const pending = bob.api.sleep({ duration_ms: AN_HOUR_MS });
+    process.kill(bob.pid, "SIGKILL");
+    await assert.rejects(pending, interbot.StoppedError);
+    await bob.status();
+  }
+
+  await bob.api.migrate({ invitation: await ann.invite("learner") });
+  await assert.rejects(bob.waitClosed(), /keeps restarting/);
+});
+
 test("open listens only where an option or the configuration file says", async (t) => {
   const dataDir = temporaryDirectory();
   const isListening = async (listen) => {
