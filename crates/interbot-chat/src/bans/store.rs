@@ -439,9 +439,6 @@ impl BanStore {
 
     /// Deletes the exemptions whose bans have ended.
     pub(crate) async fn prune(&self) -> Result<(), Error> {
-        // A former member sees no bans, but needs its exemptions if it returns.
-        require_membership(&self.bot).await?;
-
         for key in self.own(self.exemptions().scan("")).await?.keys() {
             // The key of a lift has a `/` after the ban's id. Any other key is just the id.
             let lifted = key.split_once('/').map(|(id, _)| id);

@@ -591,3 +591,32 @@ fn former_member_removes_its_bans_and_sets_none_again() {
         });
     }
 }
+
+#[test]
+fn exemption_still_applies_when_a_former_member_returns() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        endorse(&sim, &bots, &["guest!*@*", "troll!*@*"]).await;
+        let admit = async |voters: &[ChatBot]| {
+            let invitation = bots[0].bot.invite_as(InvitedRole::Learner).await.unwrap();
+            let learner = ChatBot::open(&sim, &sim.join("potbot", invitation).await, "potbot");
+            sim.sleep(seconds(10)).await;
+            let progress = learner.bot.status().await.unwrap().joining.unwrap();
+            let proposal = progress.proposal.unwrap();
+            for voter in voters {
+                voter.bot.vote(proposal, api::Choice::Yes).await.unwrap();
+            }
+            sim.sleep(seconds(60)).await;
+            learner
+        };
+
+        let learner = admit(&bots[1..]).await;
+        learner.command("ban remove guest").await;
+        learner.command("leave").await;
+        sim.sleep(seconds(60)).await;
+        assert!(learner.chat.bans().await.unwrap().is_empty());
+
+        // An invitation is no vote for a former member.
+        assert_eq!(admit(&bots).await.banned(), ["troll!*@*"]);
+    });
+}
