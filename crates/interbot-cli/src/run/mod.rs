@@ -256,11 +256,11 @@ impl StartVerb {
                 }
                 Ok(Some(instance))
             }
-            // A bot that has migrated still has the list in its configuration file.
-            Err(error)
-                if error.kind == ErrorKind::WrongCommunity
-                    && saved.is_some()
-                    && fixed::has_voted_membership(&service.config.data_dir).await? =>
+            // A bot that has migrated still has the list in its configuration file. By now, that
+            // list may be missing, or call this bot a former member.
+            Err(_)
+                if saved.is_some()
+                    && fixed::has_voted_membership(&service.config.data_dir).await == Ok(true) =>
             {
                 output.warning(&format!(
                     "the member list is ignored, because this bot is in a community with voting; \

@@ -406,15 +406,25 @@ fn restart_does_not_return_to_a_replaced_member_list() {
 fn saved_member_list_is_ignored_after_a_move() {
     let ann = TestBot::create("ann");
     let mut bob = TestBot::new();
-    bob.write("members", bob.run("keygen"));
+    let id = bob.run("keygen");
+    bob.write("members", &id);
     bob.start("run --no-listen --members members --community c");
     bob.run(&format!("migrate {}", ann.run("invite --role learner")));
     wait_for(|| bob.try_run("migrate").filter(|it| it.contains("has moved")));
     bob.stop();
 
-    let process = bob.spawn("run --no-listen");
-    bob.run("ready --timeout 90s");
-    assert!(process.stderr().contains("the member list is ignored"));
+    let assert_ignored = || {
+        let process = bob.spawn("run --no-listen");
+        wait_until(|| process.stderr().contains('\n'));
+        let log = process.stderr();
+        assert!(log.contains("the member list is ignored"), "{log}");
+        bob.run("ready --timeout 90s");
+    };
+    assert_ignored();
+    bob.write("members", format!("{}former {id}", ann.run("id")));
+    assert_ignored();
+    fs::remove_file(bob.path("members")).unwrap();
+    assert_ignored();
 }
 
 #[test]
