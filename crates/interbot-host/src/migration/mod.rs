@@ -31,6 +31,8 @@ const MIGRATION: &str = "migration";
 const DRAFT: &str = "draft";
 /// How long a migration waits for a community to commit the bot's departure or resignation.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a bot that is about to leave waits for the other members to have its data.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a step of an application may take before the owner hears of it.
 const QUIET_WAIT: Duration = Duration::from_secs(5);
@@ -171,7 +173,8 @@ impl Migration {
     /// to the new community. Afterwards, start the bot again, also after an error.
     ///
     /// A bot with fellow members must keep running until it has left them, which is given 20 s.
-    /// Otherwise this fails with [`ErrorKind::Stopped`].
+    /// Before that, it waits up to two minutes for its data to be synchronised with theirs. If it
+    /// stops meanwhile, this fails with [`ErrorKind::Stopped`].
     ///
     /// The old state is kept in the data directory. If the old community has other members, the bot
     /// leaves it. A sole member copies the data, all of which counts against its quota:
@@ -200,7 +203,9 @@ impl Migration {
         // Once it has left, it has no data to copy, and the move needs only a rename. The last
         // voter cannot leave (M-13), so of bots that move at once, one remains as the sole member.
         if self.applicant.is_some() && !self.was_sole_member {
-            leave(&self.current).await;
+            if synchronise(&self.current).await {
+                leave(&self.current).await;
+            }
 
             // An owner who has stopped the bot meanwhile has cancelled the move.
             if let Err(stopped) = self.current.status().await {
@@ -500,6 +505,24 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
         let mut source = File::open(from)?;
         files::write_new(&to, |file| io::copy(&mut source, file).map(drop))
     })
+}
+
+/// Waits a while for the other members to have the data of `bot`, because they accept none from a
+/// former member. Returns `false` if it cannot leave, because it reaches nobody or has stopped.
+async fn synchronise(bot: &Bot) -> bool {
+    let start = Instant::now();
+    while let Ok(status) = bot.status().await {
+        let has_fellows = status.is_member && status.members > 1;
+        let is_synchronised = status.data.phase == SyncPhase::Synchronised;
+        if !has_fellows || is_synchronised || start.elapsed() >= SYNC_TIMEOUT {
+            return true;
+        }
+        if status.links == 0 && start.elapsed() >= LEAVE_TIMEOUT {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    false
 }
 
 /// Leaves the community of `bot`, and waits a while for its members to confirm that.

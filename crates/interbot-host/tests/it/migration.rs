@@ -241,6 +241,33 @@ async fn last_bot_takes_the_data_along_although_the_applications_overlap() {
 }
 
 #[tokio::test]
+async fn bot_leaves_only_when_a_returning_member_has_its_writes() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    eventually(async || (ann.health().await.unwrap().thresholds.voters == 2).then_some(())).await;
+    let friend = dirs.create("friend").await;
+    bob.stop().await.unwrap();
+
+    // These take longer to transfer than a departure takes to commit.
+    let write = async |number: u32| {
+        let key = format!("{number:04}");
+        put(&ann, &key, &key.repeat(2_500)).await;
+    };
+    futures_util::future::join_all((0..1_000).map(write)).await;
+
+    let invitation = invite_learner(&friend).await;
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
+        .await
+        .unwrap();
+    soon(migration.admitted(|_| {})).await.unwrap();
+    let finished = tokio::spawn(migration.finish());
+    let bob = dirs.bot("bob").start().await.unwrap();
+
+    assert!(!soon(finished).await.unwrap().unwrap().is_still_member);
+    assert_eq!(bob.status().await.unwrap().data.entries, 1_000);
+}
+
+#[tokio::test]
 async fn only_listener_leaves_when_it_moves() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;
