@@ -343,12 +343,27 @@ def test_last_listener_is_warned_before_it_leaves(testbed):
 
 
 def test_stop_cancels_a_move_that_waits_for_its_departure(testbed):
-    ann, bob = community(testbed, 2)
+    ann, bob, third, _ = community(testbed, 4)
     elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]
     bob.stop()
+    third.stop()
     until(lambda: not ann.health()["can_decide"])
     assert "Too few voters" in execute(ann.name, f"migrate {elsewhere}").stderr
 
     until(lambda: ann.health()["pending_submissions"])
+    ann.stop()
+    assert bob.id in ann.restart().members()
+
+
+def test_stop_cancels_a_move_that_waits_for_a_link(testbed):
+    ann, bob = community(testbed, 2)
+    cleo = Bot(testbed, "cleo", "create")
+    bob.stop()
+    ann.run("migrate " + cleo.json("invite")["invitation"])
+    until(lambda: ann.id in cleo.members())
+
+    # A departure would be committed as soon as bob returns, before he has ann's data.
+    time.sleep(5)
+    assert not ann.health()["pending_submissions"]
     ann.stop()
     assert bob.id in ann.restart().members()
