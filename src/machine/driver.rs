@@ -251,11 +251,12 @@ impl<M: Standalone> Driver<M> {
         let Some(link) = self.links.remove(&id) else {
             return;
         };
+        self.machine.handle_link_down(self.now, id);
+
         // Two bots can have several links. The peer is lost only with the last member link.
         if link.kind == LinkKind::Member && !self.has_member_link(link.peer) {
             self.machine.lose_peer(link.peer);
         }
-        self.machine.handle_link_down(self.now, id);
     }
 
     fn handle_message(&mut self, id: LinkId, bytes: &Bytes) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use interbot::api::{self, Presence, Rules, WarningKind};
-use interbot::sim::{BotRef, Network};
+use interbot::sim::{BotRef, Network, Sim};
 use interbot::{Action, Monitor, Options, Output};
 
 use crate::unadvertised;
@@ -87,6 +87,64 @@ fn restarted_bot_learns_of_a_crash_from_the_neighbour_that_noticed_it() {
     net.run_for(MINUTE);
     assert_eq!(view(&mut net, bots[0], bots[1]).0, Presence::Online);
     assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+}
+
+#[test]
+fn member_that_reconnects_to_a_hub_is_online_at_once_for_a_bot_that_started_meanwhile() {
+    let (mut net, bots) = line(3);
+    net.partition(&[&[bots[2]]]);
+    net.run_for(MINUTE);
+    net.restart(bots[0]);
+    net.run_for(10 * SECOND);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+
+    net.heal();
+    net.dial(bots[2], bots[1]);
+    net.run_for(2 * SECOND);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Online);
+}
+
+#[test]
+fn neighbours_that_lose_their_link_are_online_for_each_other_through_a_third() {
+    // A restart gives the other bot a new HEAD before it notices the loss.
+    for is_restarted in [false, true] {
+        let (mut net, bots) = line(3);
+        net.dial(bots[2], bots[0]);
+        net.run_for(SECOND);
+        net.set_blocked(bots[0], bots[2], true);
+        net.set_blocked(bots[2], bots[0], true);
+        if is_restarted {
+            net.restart(bots[2]);
+        }
+
+        net.run_for(70 * SECOND);
+        assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
+        assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Online);
+        assert_eq!(view(&mut net, bots[2], bots[0]).0, Presence::Online);
+    }
+}
+
+#[test]
+fn flapping_link_causes_two_heads_per_minute_and_a_stop_none() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.fixed_community(["ann", "bob"]).await;
+        let signed_by_ann =
+            || sim.with_network(|net| net.node(net.bots().next().unwrap()).heads().version().seq);
+        let before = signed_by_ann();
+        sim.stop(&bob).await;
+        sim.sleep(10 * SECOND).await;
+        assert_eq!(signed_by_ann(), before);
+
+        let bob = sim.restart(&bob).await;
+        let address = ann.status().await.unwrap().addresses.remove(0);
+        for _ in 0..100 {
+            bob.connect("ann", &address).detach();
+            sim.sleep(2 * SECOND).await;
+            sim.reset_connections(&bob);
+            sim.sleep(SECOND).await;
+        }
+        assert_eq!(signed_by_ann() - before, 10);
+    });
 }
 
 #[test]

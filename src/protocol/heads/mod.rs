@@ -153,7 +153,9 @@ impl Heads {
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.advance_time(now);
         // The loss of an earlier link with the peer no longer suggests that it is offline.
-        self.set_link_lost(&peer, false);
+        if let Some(entry) = self.table.get_mut_by_id(&peer) {
+            entry.is_link_lost = false;
+        }
 
         // Push this bot's own HEAD, and the peer's, which it needs to detect a rollback of its
         // stored state (H-13). The others are only announced, and the peer requests those it lacks.

@@ -7,7 +7,21 @@ use crate::time::UnixMillis;
 impl Heads {
     /// Notes that the link with `member` was lost. Its stored HEAD no longer shows it online.
     pub(crate) fn handle_link_lost(&mut self, member: &BotId) {
-        self.set_link_lost(member, true);
+        let Some(entry) = self.table.get_mut_by_id(member) else {
+            return self.local.refresh_early(self.now.instant);
+        };
+
+        // A working link delivers each HEAD of its peer. One that has come only through relays
+        // shows that its author has outlived the link.
+        if entry.hops == 0 {
+            entry.is_link_lost = true;
+            entry.was_unreachable = true;
+        }
+
+        // H-3.5: a member that still runs takes this bot for offline too, and tells others so.
+        if !entry.head.state().is_stopped {
+            self.local.refresh_early(self.now.instant);
+        }
     }
 
     /// Returns `true` if `member` has a link with this bot, or its HEAD shows it online.
@@ -40,13 +54,6 @@ impl Heads {
             .map(|entry| UnixMillis(now.0.saturating_sub(entry.age.as_secs() * 1_000)));
         let noted = self.local.last_seen.get(member).filter(|at| **at <= now);
         by_head.max(noted.copied())
-    }
-
-    pub(super) fn set_link_lost(&mut self, member: &BotId, is_lost: bool) {
-        let index = self.table.index_of(member);
-        if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
-            entry.is_link_lost = is_lost;
-        }
     }
 
     /// Updates the times at which the members were last seen, before those times are persisted, and

@@ -23,6 +23,8 @@ use crate::wire::{Codec, struct_codec};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum interval between two HEADs of this bot (H-3.3).
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two unchanged HEADs, however often links are lost (H-3.5).
+const EARLY_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// Allowance for the error in the age of a HEAD, which each relay rounds down (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
 /// How long this bot waits before it supersedes another process with its key (H-8.2).
@@ -95,6 +97,8 @@ pub(super) struct LocalHead {
     publish_at: Instant,
     /// The earliest time at which the next HEAD may be published (H-3.3).
     pub(super) rate_limited_until: Instant,
+    /// The earliest time to which a lost link can bring the next HEAD forward (H-3.5).
+    early_refresh_from: Instant,
     /// When this bot supersedes another process that uses its key. It signs no HEAD until then.
     takeover_at: Option<Instant>,
     last_takeover_at: Option<Instant>,
@@ -150,6 +154,7 @@ impl LocalHead {
             has_signed_last: false,
             publish_at: now.instant,
             rate_limited_until: now.instant,
+            early_refresh_from: now.instant,
             takeover_at: None,
             last_takeover_at: None,
             last_seen,
@@ -161,6 +166,13 @@ impl LocalHead {
         let before = self.state;
         change(&mut self.state);
         self.is_changed |= self.state != before;
+    }
+
+    /// Brings the next periodic HEAD forward (H-3.5).
+    pub(super) fn refresh_early(&mut self, now: Instant) {
+        // Links tend to fail together, and one HEAD then serves for all of them.
+        let at = (now + MIN_PUBLISH_INTERVAL).max(self.early_refresh_from);
+        self.publish_at = self.publish_at.min(at);
     }
 
     /// Returns when the next HEAD is due, or `None` while the incarnation is not durable and after
@@ -228,6 +240,9 @@ impl Heads {
             return;
         }
 
+        if !self.local.is_changed {
+            self.local.early_refresh_from = now + EARLY_REFRESH_INTERVAL;
+        }
         self.local.is_changed = false;
         self.local.has_signed_last = self.local.state.is_stopped;
         self.local.version.seq = self.local.version.seq.saturating_add(1);

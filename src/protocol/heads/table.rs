@@ -30,6 +30,9 @@ pub(super) struct TableEntry {
     pub(super) has_equivocated: bool,
     /// `true` if this bot has lost its link with the author since the HEAD arrived.
     pub(super) is_link_lost: bool,
+    /// `true` if this bot may have passed the HEAD on as that of an unreachable author. Only the
+    /// next HEAD corrects that, so it is urgent even if the author is reachable again (H-7.1).
+    pub(super) was_unreachable: bool,
     id: HeadId,
 }
 
@@ -51,6 +54,7 @@ impl TableEntry {
             suspended_until: received_at,
             has_equivocated: false,
             is_link_lost: false,
+            was_unreachable: hops == RelayedHead::NO_ROUTE,
             id: HeadId::of(&head),
         }
     }
@@ -152,6 +156,10 @@ impl HeadTable {
 
     pub(super) fn get_mut(&mut self, index: MemberIndex) -> Option<&mut TableEntry> {
         self.entries.get_mut(index as usize)?.as_deref_mut()
+    }
+
+    pub(super) fn get_mut_by_id(&mut self, member: &BotId) -> Option<&mut TableEntry> {
+        self.get_mut(self.index_of(member)?)
     }
 
     /// Stores a newer HEAD for the member at `index`, carrying over a suspension.

@@ -254,6 +254,7 @@ impl Heads {
         // author (H-14.3).
         let now = self.now.instant;
         let previous = self.get(&member);
+        let was_unreachable = self.table.get(index).is_some_and(|it| it.was_unreachable);
         let hops = match previous {
             Some(_) => relayed.hops.min(RelayedHead::NO_ROUTE - 1),
             None => relayed.hops,
@@ -289,7 +290,7 @@ impl Heads {
         if let Some(entry) = self.get(&member) {
             let previous = previous.as_ref();
             let is_refresh = previous.is_some_and(|previous| is_refresh(previous, &entry));
-            self.schedule_relay(from, index, is_refresh);
+            self.schedule_relay(from, index, is_refresh && !was_unreachable);
             self.handle_head_change(from, previous, &entry);
         }
         Ok(())

@@ -214,33 +214,38 @@ fn one_claimant_wins_at_any_moment_after_a_member_has_come_online() {
 
 #[test]
 fn one_claimant_wins_if_the_two_take_each_other_for_offline() {
-    Sim::run(1, async |sim| {
-        sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
-        let bots = sim.fixed_community(["ann", "bob", "cat"]).await;
-        sim.sleep(MINUTE).await;
-        let pair = &bots[..2];
-        sim.with_network(|net| {
-            let [ann, bob] = [0, 1].map(BotRef::from_index);
-            net.set_blocked(ann, bob, true);
-            net.set_blocked(bob, ann, true);
-        });
-        sim.sleep(MINUTE).await;
-        for bot in pair {
-            let status = bot.status().await.expect("the bot runs");
-            assert_eq!(status.online_members, 2);
-        }
-        for round in 0..30_u32 {
-            let (key, start) = (round.to_string(), sim.now());
+    for round in 0..30_u32 {
+        Sim::run(1, async |sim| {
+            sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
+            let bots = sim.fixed_community(["ann", "bob", "cat"]).await;
+            sim.sleep(MINUTE).await;
+            let pair = &bots[..2];
+            sim.with_network(|net| {
+                let [ann, bob] = [0, 1].map(BotRef::from_index);
+                net.set_blocked(ann, bob, true);
+                net.set_blocked(bob, ann, true);
+            });
+
+            // That lasts from the loss of their link until their next HEADs arrive (H-3.5).
+            let online = async |bot: &Bot| bot.status().await.expect("it runs").online_members;
+            let deadline = sim.now() + MINUTE;
+            while join_all(pair.iter().map(online)).await != [2, 2] {
+                assert!(sim.now() < deadline);
+                sim.sleep(SECOND).await;
+            }
+
+            let start = sim.now();
             let results = join_all(pair.iter().zip(0..).map(async |(bot, index)| {
                 let lag = (round + index) % 2 * round * Duration::from_millis(3);
                 sim.sleep(lag).await;
-                try_handle(bot, "#rust", &key).await
+                try_handle(bot, "#rust", "task").await
             }));
             let count = results.await.into_iter().filter(|won| *won).count();
             assert_eq!(count, 1, "round {round}");
             assert!(sim.now().since(start) < SECOND);
-        }
-    });
+            assert_eq!(join_all(pair.iter().map(online)).await, [2, 2]);
+        });
+    }
 }
 
 #[test]
