@@ -501,6 +501,14 @@ impl Core {
         let heads = &self.machines.heads;
         let broadcast = &mut self.machines.broadcast;
         let HeadVersion { incarnation, seq } = heads.version();
+
+        // H-2.2: receivers drop the envelopes of lower incarnations from now on. The next run must
+        // therefore find this one, on its disk or in a HEAD.
+        if seq == 0 {
+            debug!(?to, "dropping envelope: this incarnation has no HEAD yet");
+            return;
+        }
+
         broadcast.send_envelope(
             self.now.instant,
             to,

@@ -408,3 +408,25 @@ fn redated_writes_follow_those_that_are_too_little_ahead_to_be_redated() {
         }
     });
 }
+
+#[test]
+fn claim_has_one_winner_after_a_run_with_a_fast_clock_that_stored_nothing() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.stop(&bob).await;
+        sim.fill_disk(&bob, HOUR);
+        let bob = restart(&sim, &bob, ahead(2 * HOUR)).await;
+        sim.sleep(10 * SECOND).await;
+        drop(bob.claim("#tea", "first", MINUTE).await.unwrap());
+
+        sim.crash(&bob);
+        sim.lift_faults();
+        let bob = sim.restart(&bob).await;
+        sim.settle().await;
+
+        let claim = bob.claim("#tea", "second", MINUTE).await.unwrap();
+        claim.won().unwrap().done().await.unwrap();
+        let claim = ann.claim("#tea", "second", MINUTE).await.unwrap();
+        assert!(claim.won().is_none());
+    });
+}
