@@ -948,9 +948,9 @@ impl Membership {
                 }
                 peer.visible_status = visible_status(engine, peer);
 
-                // M-44.5: a departing voter takes a block as the proof that it is no longer needed.
-                peer.sync.awaits_write =
-                    engine.is_writing_block() && !engine.state().is_voter(&peer.id);
+                // M-44.5: a departing voter takes a block, or its announcement, as the proof that
+                // it is no longer needed.
+                peer.awaits_write = engine.is_writing_block() && !engine.state().is_voter(&peer.id);
             }
 
             // The caller is not told again until it has fetched all messages. The link with the
@@ -1197,6 +1197,10 @@ fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<Membersh
         return Some(MembershipMessage::JoinStatus(*status));
     }
 
+    if peer.awaits_write {
+        return None;
+    }
+
     if peer.is_status_due()
         && let Some(PeerStatus { tip, round }) = peer.visible_status
     {
@@ -1206,9 +1210,7 @@ fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<Membersh
     }
 
     // M-44.1: every block request gets a response. It is empty if the peer may not read the ledger.
-    if !peer.sync.awaits_write
-        && let Some((from, anchor)) = peer.sync.requested.take()
-    {
+    if let Some((from, anchor)) = peer.sync.requested.take() {
         let blocks = match (engine, peer.visible_status) {
             (Some(engine), Some(visible)) => {
                 sync::respond(&engine.ledger, from, anchor, visible.tip.height)

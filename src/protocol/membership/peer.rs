@@ -38,6 +38,8 @@ pub(super) struct Peer {
     pub(super) sent_status: Option<PeerStatus>,
     /// The position that this bot should announce, or `None` if the peer may not read the ledger.
     pub(super) visible_status: Option<PeerStatus>,
+    /// `true` if STATUS, and all that depends on it, must wait for this bot's storage (M-44.5).
+    pub(super) awaits_write: bool,
     /// `true` if the peer must be asked to repeat its offers.
     pub(super) needs_resend: bool,
     /// The token in the peer's JOIN message, if it has sent one on this link.
@@ -61,6 +63,7 @@ impl Peer {
             status: None,
             sent_status: None,
             visible_status: None,
+            awaits_write: false,
             needs_resend: false,
             token: None,
             join_status: None,
@@ -94,10 +97,11 @@ impl Peer {
     }
 
     pub(super) fn has_message(&self) -> bool {
-        self.is_status_due()
+        let has_message_about_tip = self.is_status_due()
+            || self.sync.requested.is_some()
+            || self.gossip.as_ref().is_some_and(GossipLink::has_message);
+        !self.requests.is_empty()
             || self.join_status.is_some_and(|(_, is_unsent)| is_unsent)
-            || !self.requests.is_empty()
-            || (self.sync.requested.is_some() && !self.sync.awaits_write)
-            || self.gossip.as_ref().is_some_and(GossipLink::has_message)
+            || (has_message_about_tip && !self.awaits_write)
     }
 }

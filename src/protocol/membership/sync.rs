@@ -77,8 +77,6 @@ enum Download {
 pub(super) struct SyncLink {
     /// The peer's request that has yet to be answered: the first height, and the anchor.
     pub(super) requested: Option<(u64, Checkpoint)>,
-    /// `true` if a response must wait for this bot's storage (M-44.5).
-    pub(super) awaits_write: bool,
     /// This bot's request in flight.
     pending: Option<SyncPurpose>,
     /// The time of this bot's latest request, or else the time at which the link opened.

@@ -257,3 +257,19 @@ fn confirmed_departure_survives_a_crash_of_both_voters() {
     community.restart(1);
     assert_eq!(community.state(1).voters(), [community.id(1)]);
 }
+
+#[test]
+fn leaver_waits_for_a_voter_that_crashes_while_it_writes_the_block() {
+    let mut community = with_decided_departure(2);
+    community.net.disk_latency = Some(SECOND);
+    relink(&mut community, 1);
+    community.run_until(MINUTE, |community| community.height(1) == 1);
+    community.run_for(SECOND / 2);
+    community.crash(1);
+    community.run_for(MINUTE);
+    assert!(!has_left(&community, LEAVER));
+
+    community.restart(1);
+    switch_off_when_gone(&mut community, &[LEAVER]);
+    assert_eq!(community.state(1).voters(), [community.id(1)]);
+}
