@@ -430,3 +430,31 @@ fn claim_has_one_winner_after_a_run_with_a_fast_clock_that_stored_nothing() {
         assert!(claim.won().is_none());
     });
 }
+
+#[test]
+fn entries_that_resume_has_set_aside_return_at_the_first_start_after_their_date() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        for bot in [&ann, &bob] {
+            sim.set_clock_offset(bot, ahead(2 * HOUR));
+        }
+        // These fill pages of the history, which a start reads only if it has a reason to.
+        for key in 0..400 {
+            put(&bob, &key.to_string(), &"a factoid".repeat(6)).await;
+        }
+        sim.sleep(MINUTE).await;
+        bob.leave().await.unwrap();
+        sim.stop(&bob).await;
+
+        sim.set_clock_offset(&ann, 0);
+        sim.sleep(15 * MINUTE).await;
+        assert_eq!(ann.resume().await.unwrap().set_aside_entries, 400);
+
+        for expected in [0, 400] {
+            let ann = restart(&sim, &ann, 0).await;
+            sim.sleep(MINUTE).await;
+            assert_eq!(ann.map::<String>("facts").len("").await, Ok(expected));
+            sim.fast_forward(2 * HOUR).await;
+        }
+    });
+}

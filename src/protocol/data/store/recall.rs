@@ -36,6 +36,8 @@ enum RecallTask {
         cause: ChangeCause,
         /// The newest admissible entry that has been found under each tree key.
         newest: BTreeMap<TreeKey, SignedEntry>,
+        /// `true` if an entry has been found that can return only once its date has come.
+        has_future_entry: bool,
     },
     Purge {
         ticket: u64,
@@ -84,6 +86,8 @@ pub(super) struct Recall {
     /// with the same policy need not read them. It is absent while a reinstatement is incomplete,
     /// so that a restart resumes that.
     pub(super) checked_policy: Option<PolicyDigest>,
+    /// `true` if the history holds an entry that a later start may be able to reinstate.
+    has_future_entry: bool,
 }
 
 impl EntryStore {
@@ -139,10 +143,18 @@ impl EntryStore {
             Some(RecallTask::Reinstate { .. })
         );
         if !is_queued && !self.policy.members.is_empty() {
-            let newest = BTreeMap::new();
-            let task = RecallTask::Reinstate { cause, newest };
-            self.recall.queued.push_back(task);
+            self.recall.queued.push_back(RecallTask::Reinstate {
+                cause,
+                newest: BTreeMap::new(),
+                has_future_entry: false,
+            });
         }
+        self.set_checked_policy(None);
+    }
+
+    /// Makes the next start search the history, for a future entry that is about to move there.
+    pub(super) fn reinstate_at_next_start(&mut self) {
+        self.recall.has_future_entry = true;
         self.set_checked_policy(None);
     }
 
@@ -175,7 +187,7 @@ impl EntryStore {
     /// Stores that the pages hold nothing to reinstate under the present policy. Does nothing while
     /// a reinstatement is pending, or if there are no pages for a start to skip.
     pub(super) fn persist_checked_policy(&mut self) {
-        let is_pending = self.is_reinstating();
+        let is_pending = self.is_reinstating() || self.recall.has_future_entry;
         if self.recall.checked_policy.is_none() && !is_pending && self.history.has_pages() {
             self.set_checked_policy(Some(self.policy_digest()));
         }
@@ -307,9 +319,15 @@ impl EntryStore {
             RecallTask::ReadPast { read, .. } => read.add_retired(retired),
             _ if self.policy.authorise(signed).is_err() => {}
             RecallTask::Read(read) => read.add(retired),
-            RecallTask::Reinstate { newest, .. } => {
+            RecallTask::Reinstate {
+                newest,
+                has_future_entry,
+                ..
+            } => {
                 let entry = self.tree_entry(signed);
-                if self.admit(self.index.clock(), signed, &entry) != Ok(Admission::Insert) {
+                let admission = self.admit(self.index.clock(), signed, &entry);
+                *has_future_entry |= admission == Ok(Admission::Future);
+                if admission != Ok(Admission::Insert) {
                     return;
                 }
                 // Of several versions under one tree key, only the newest can return (T-1).
@@ -353,7 +371,14 @@ impl EntryStore {
                 let keys = read.finish(&self.index.hasher);
                 self.notify(StoreEvent::Past { ticket, keys });
             }
-            RecallTask::Reinstate { cause, newest } => self.reinstate(newest, cause),
+            RecallTask::Reinstate {
+                cause,
+                newest,
+                has_future_entry,
+            } => {
+                self.recall.has_future_entry |= has_future_entry;
+                self.reinstate(newest, cause);
+            }
             RecallTask::Purge { ticket, author } => {
                 let usage = self.forget_author(author);
                 self.notify(StoreEvent::HistoryPurged {

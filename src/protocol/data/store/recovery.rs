@@ -97,6 +97,7 @@ impl EntryStore {
                 previous = self.sign_above(now, &write, lower).since();
                 redated.own += 1;
             } else {
+                self.reinstate_at_next_start();
                 self.remove(&self.index.hasher.tree_key_of(&signed), Removal::Future);
                 redated.set_aside += 1;
             }
