@@ -21,7 +21,7 @@ use crate::api::{self, Json, MergeKind, ProposedChange, Request, RequestId, Resp
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
 use crate::protocol::data::{Namespace, Value};
-use crate::protocol::membership::MembershipEvent;
+use crate::protocol::membership::{Change, MembershipEvent, ProposalOutcome};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::{Instant, UnixMillis};
@@ -92,6 +92,8 @@ struct Write {
     can_expire: bool,
     /// When the write was made, or `None` if its author's wall clock was wrong.
     at: Option<Instant>,
+    /// An upper bound on the entry's date, which can follow that of any earlier entry.
+    latest_date: UnixMillis,
     /// The later writes whose authors knew this one.
     superseded_by: Vec<usize>,
     /// The bots on whose disks the write, or one that has won against it, is certain to be.
@@ -126,8 +128,8 @@ pub(super) struct DataModel {
     damaged: BTreeSet<usize>,
     /// The latest wall clock of any write. An entry from the future is refused (E-6).
     latest_write: UnixMillis,
-    /// `true` after a request that can invalidate confirmed writes, such as a removal with a
-    /// cutoff. The model does not follow that, so it checks no reads from then on.
+    /// `true` after a request that can invalidate confirmed writes, such as a recovery. The model
+    /// does not follow that, so it checks no reads from then on.
     is_in_doubt: bool,
 }
 
@@ -299,16 +301,17 @@ impl DataModel {
         }
 
         let wall = net.clocks(bot).wall;
+        self.latest_write = self.latest_write.max(wall);
         history.writes.push(Write {
             author: bot,
             value,
             can_expire,
             at: (wall == net.true_wall_clock()).then(|| net.now()),
+            latest_date: self.latest_write,
             superseded_by: Vec::new(),
             holders: BTreeSet::new(),
         });
         history.checked = None;
-        self.latest_write = self.latest_write.max(wall);
         AwaitedResponse::Write(slot, id)
     }
 
@@ -384,7 +387,19 @@ impl DataModel {
             return Ok(());
         }
 
+        let cutoffs = decided_cutoffs(net, bots);
+        let may_be_void = |write: &Write| {
+            let author = net.id(BotRef(write.author));
+            let mut cutoffs = cutoffs.iter().filter(|(key, _)| *key == author);
+            cutoffs.any(|(_, cutoff)| write.latest_date >= *cutoff)
+        };
+
         for (slot, history) in &self.slots {
+            // What a void write uncovers depends on the bots' histories (E-11.2).
+            if history.writes.iter().any(may_be_void) {
+                continue;
+            }
+
             // Skip a slot that has passed this check, with no write or disturbance since. If no
             // write is certain to be on a disk of this group, the group may read anything.
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
@@ -534,6 +549,21 @@ impl SlotHistory {
     }
 }
 
+/// Returns the subject and the cutoff of each removal and demotion in the ledgers of `bots`.
+fn decided_cutoffs(net: &Network, bots: &[usize]) -> BTreeSet<(BotId, UnixMillis)> {
+    bots.iter()
+        .filter_map(|bot| net.node(BotRef(*bot)).ledger())
+        .flat_map(|ledger| ledger.decisions())
+        .filter(|decision| decision.outcome == ProposalOutcome::Passed)
+        .filter_map(|decision| match decision.proposal.change {
+            Change::Remove { key, cutoff } | Change::Restrict { key, cutoff } => {
+                Some((key, cutoff))
+            }
+            _ => None,
+        })
+        .collect()
+}
+
 /// Returns `true` if `request` can invalidate confirmed writes, which the model does not follow.
 fn can_void_entries(request: &Request) -> bool {
     let Request::Propose(proposal) = request else {
@@ -543,7 +573,6 @@ fn can_void_entries(request: &Request) -> bool {
         );
     };
     match &proposal.change {
-        ProposedChange::Remove { cutoff_at, .. } => cutoff_at.is_some_and(|at| at.0 < u64::MAX),
         ProposedChange::Amend { rules } => {
             let default = Rules::default();
             rules.max_entries < default.max_entries || rules.max_bytes < default.max_bytes

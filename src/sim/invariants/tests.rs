@@ -579,6 +579,30 @@ fn resurrected_value_is_found() {
 }
 
 #[test]
+fn cutoff_excuses_only_the_later_writes_of_its_subject() {
+    let removal = ProposedChange::remove("cat", None);
+    let demotion = ProposedChange::set_role("cat", api::MemberRole::Reader, None);
+    for change in [removal, demotion] {
+        for (invariant, key) in [(NoResurrection, "early"), (NoLostWrites, "other")] {
+            expect(invariant, key, async |sim, [ann, bob, cat]| {
+                cat.map("facts").put("early", &1).await.unwrap();
+                ann.map("facts").put("overwritten", &1).await.unwrap();
+                sim.settle().await;
+
+                ann.propose(change.clone(), "").await.unwrap();
+                for key in ["new", "overwritten"] {
+                    cat.map("facts").put(key, &2).await.unwrap();
+                }
+                sim.settle().await;
+                bob.vote(1, Choice::Yes).await.unwrap();
+
+                undo_secretly(sim, ann.map("facts").put(key, &3).into_future()).await;
+            });
+        }
+    }
+}
+
+#[test]
 fn fork_is_found() {
     expect(
         LedgersAgree,
