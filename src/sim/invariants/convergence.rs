@@ -46,8 +46,19 @@ fn needs_upgrade(net: &Network, bot: usize) -> bool {
     node.is_outdated() || node.join_state() == Some(JoinState::UpgradeRequired)
 }
 
+/// Returns `true` if `bot` takes no part until its owner acts, even if the others list it as a
+/// member. It needs a new invitation, or the confirmation of a ledger (M-54).
+fn waits_for_owner(net: &Network, bot: usize) -> bool {
+    let node = net.node(BotRef(bot));
+    match node.join_state() {
+        None | Some(JoinState::Member) => !node.roster().is_member,
+        Some(state) => state.is_failure() || state == JoinState::ConfirmationRequired,
+    }
+}
+
 impl Group {
-    /// Reads the state of `bots`, and keeps those that the newest of their ledgers lists.
+    /// Reads the state of `bots`, and keeps those that the newest of their ledgers lists and that
+    /// do not wait for their owners.
     fn new(net: &mut Network, bots: BTreeSet<usize>) -> Self {
         let report = |bot: usize| {
             let node = net.hosts[bot].node_mut()?;
@@ -65,6 +76,7 @@ impl Group {
             let is_member = |id| members.iter().any(|(member, _)| *member == id);
             reports.retain(|report| is_member(net.id(BotRef(report.bot))));
         }
+        reports.retain(|report| !waits_for_owner(net, report.bot));
         Self(reports)
     }
 

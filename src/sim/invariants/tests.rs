@@ -491,6 +491,37 @@ fn missing_block_is_found() {
 }
 
 #[test]
+fn member_that_needs_a_new_invitation_is_awaited_only_once_it_has_one() {
+    let result = Sim::try_run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        for name in ["bob", "cat"] {
+            let bot = sim.join(name, ann.invite().await.unwrap()).await;
+            bot.ready().await.unwrap();
+        }
+        sim.settle().await;
+
+        // Ann refuses the invitation that she has forgotten, and then gets the ledger from Bob.
+        sim.partition([&sim.bot("bob")], []);
+        for name in ["ann", "cat"] {
+            sim.inject(&sim.bot(name), Fault::LoseDisk).await;
+        }
+        sim.bot("cat").ready().await.unwrap_err();
+        sim.heal_and_settle().await;
+
+        let invitation = sim.bot("ann").invite_as(api::InvitedRole::Rejoin).await;
+        sim.inject(&ann, Fault::SetLatency { ms: u16::MAX }).await;
+        sim.join("cat", invitation.unwrap()).await;
+        sim.settle().await;
+    });
+    let failure = result.unwrap_err();
+    assert!(failure.timeline.contains("latency"), "{failure}");
+    assert!(
+        failure.cause.contains("cat lacks the latest block"),
+        "{failure}"
+    );
+}
+
+#[test]
 fn excess_links_are_found() {
     let names: [_; 36] = core::array::from_fn(|index| index.to_string());
     let result = Sim::try_run(1, async |sim| {
