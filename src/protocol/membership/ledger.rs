@@ -262,7 +262,7 @@ impl Ledger {
     }
 
     /// Returns a copy of the ledger that ends at `height`, or `None` if the ledger is shorter.
-    pub(super) fn prefix(&self, height: u64) -> Option<Self> {
+    pub(crate) fn prefix(&self, height: u64) -> Option<Self> {
         let mut prefix = Self::new(self.genesis.clone());
         for entry in self.entries.get(..usize::try_from(height).ok()?)? {
             prefix.append_verified(entry.committed.clone()).ok()?;

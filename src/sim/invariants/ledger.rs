@@ -27,10 +27,12 @@ pub(super) struct LedgerModel {
     blocks: BTreeMap<(CommunityId, u64), (Checkpoint, BTreeSet<usize>)>,
     /// The communities in which an owner has confirmed a recovery, which forks the ledger.
     recovered: BTreeSet<CommunityId>,
+    /// The communities that voters have forked after losing their state, until a recovery.
+    forked: BTreeSet<CommunityId>,
     /// The bots that have lost stored state since they last settled.
     amnesiac: BTreeSet<usize>,
-    /// The bots that may have contradicted themselves, because a block was decided while they were
-    /// amnesiac, with the height of that block.
+    /// The bots that may have contradicted themselves, because they have lost a block or it was
+    /// decided while they were amnesiac, with the height of that block.
     excused: BTreeSet<(usize, u64)>,
     /// The bot and the proposal number of each request to vote yes.
     yes_votes: BTreeSet<(usize, u64)>,
@@ -53,6 +55,10 @@ impl LedgerModel {
         for bot in bots {
             self.amnesiac.remove(bot);
         }
+    }
+
+    pub(super) fn is_forked(&self, community: &CommunityId) -> bool {
+        self.forked.contains(community)
     }
 
     /// Updates the model with an observation of `bot`, and checks the invariants of the ledger.
@@ -92,12 +98,16 @@ impl LedgerModel {
             // replace voters that are lost, and each confirms a checkpoint of the new ledger. A bot
             // that has lost stored state may have forgotten its blocks and what it has signed.
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
-                self.recovered.insert(subjects.bots[&bot].community);
+                let community = subjects.bots[&bot].community;
+                self.recovered.insert(community);
+                self.forked.remove(&community);
             }
             SimObservation::StorageLost => {
                 self.amnesiac.insert(bot);
-                for (_, holders) in self.blocks.values_mut() {
-                    holders.remove(&bot);
+                for ((_, height), (_, holders)) in &mut self.blocks {
+                    if holders.remove(&bot) {
+                        self.excused.insert((bot, *height));
+                    }
                 }
             }
 
@@ -140,12 +150,12 @@ impl LedgerModel {
         event: &MembershipEvent,
     ) -> Verdict {
         match event {
-            MembershipEvent::Committed(block) => return self.on_block(subjects, bot, *block),
+            MembershipEvent::Committed(block) => return self.on_block(net, subjects, bot, *block),
             MembershipEvent::CheckpointAdopted(block) => {
                 // The checkpoint replaces the bot's ledger, so its earlier removals may no longer
                 // hold. `on_start` does nothing but forget those.
                 self.on_start(bot);
-                return self.on_block(subjects, bot, *block);
+                return self.on_block(net, subjects, bot, *block);
             }
             MembershipEvent::Misbehaviour(evidence) if evidence.is_equivocation() => {
                 // Equivocation is signing two conflicting messages at one height. An honest voter
@@ -188,7 +198,13 @@ impl LedgerModel {
     }
 
     /// Checks that no bot has another block on its disk at the height of `block`.
-    fn on_block(&mut self, subjects: &Subjects, bot: usize, block: Checkpoint) -> Verdict {
+    fn on_block(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        block: Checkpoint,
+    ) -> Verdict {
         let community = subjects.bots[&bot].community;
         let height = block.height;
         let amnesiac = self.amnesiac.iter().map(|bot| (*bot, height));
@@ -196,18 +212,40 @@ impl LedgerModel {
 
         let entry = self.blocks.entry((community, height));
         let (known, holders) = entry.or_insert((block, BTreeSet::new()));
-        if let Some(other) = holders.first()
-            && *known != block
-            && !self.recovered.contains(&community)
-        {
-            let other = subjects.name(*other);
-            let message = format!("committed another block than {other} at height {height}");
-            return Invariant::LedgersAgree.violated(bot, message);
-        }
-
+        let rival = holders.first().copied().filter(|_| *known != block);
         *known = block;
         holders.insert(bot);
-        Ok(())
+
+        let Some(rival) = rival else {
+            return Ok(());
+        };
+        if self.recovered.contains(&community) || self.is_forked(&community) {
+            return Ok(());
+        }
+        if self.have_too_many_forgotten(net, bot, height) {
+            self.forked.insert(community);
+            return Ok(());
+        }
+
+        let rival = subjects.name(rival);
+        let message = format!("committed another block than {rival} at height {height}");
+        Invariant::LedgersAgree.violated(bot, message)
+    }
+
+    /// Returns `true` if two quorums for `height` in the ledger of `bot` can overlap in nothing but
+    /// voters that have forgotten what they signed.
+    fn have_too_many_forgotten(&self, net: &Network, bot: usize, height: u64) -> bool {
+        let ledger = net.node(BotRef(bot)).ledger();
+        let Some(before) = ledger.and_then(|ledger| ledger.prefix(height.checked_sub(1)?)) else {
+            return false;
+        };
+
+        let voters = before.state().voters();
+        let forgetful = voters
+            .iter()
+            .filter_map(|voter| net.index_of(voter))
+            .filter(|voter| self.excused.contains(&(*voter, height)));
+        forgetful.count() + voters.len() >= 2 * before.state().thresholds().quorum
     }
 
     /// Checks that each honest bot whose yes has counted for a decided proposal was asked to.

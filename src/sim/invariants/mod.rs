@@ -100,6 +100,9 @@ pub enum Invariant {
     /// Safety: no two bots commit different blocks at one height, unless an owner has confirmed a
     /// recovery. No honest bot signs conflicting consensus messages, unless it has lost stored
     /// state since it last settled.
+    ///
+    /// Voters that have lost their state can fork the ledger if they are all that two quorums have
+    /// in common, such as a sole voter. No liveness property is then checked until a recovery.
     LedgersAgree,
     /// Liveness: all bots have the latest block, and no proposal or vote is pending while a quorum
     /// is reachable.
@@ -262,11 +265,17 @@ impl Checker {
     fn check_settled(&self, net: &Network, groups: &[Group]) -> Verdict {
         let subjects = &self.subjects;
         for group in groups {
+            // The sides of a fork converge only once their owners have chosen one.
+            let bots = &group.bots();
+            let is_forked = |bot| self.ledger.is_forked(&subjects.bots[bot].community);
+            if bots.iter().any(is_forked) {
+                continue;
+            }
+
             self.unless_ignored(group.check_ledgers())?;
             self.unless_ignored(group.check_recovered(net, subjects))?;
             self.unless_ignored(group.check_roots(subjects))?;
 
-            let bots = &group.bots();
             self.unless_ignored(self.posts.check_complete(net, subjects, bots))?;
             self.unless_ignored(self.posts.check_links(net, subjects, &self.links, bots))?;
             self.unless_ignored(self.data.check_reads(net, subjects, bots))?;

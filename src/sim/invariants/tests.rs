@@ -651,6 +651,46 @@ fn fork_is_found() {
     );
 }
 
+#[test]
+fn fork_is_excused_only_if_enough_voters_have_lost_their_state() {
+    let fork = |forgetful: usize| {
+        Sim::try_run(1, async |sim| {
+            let [ann, ..] = sim.community(["ann", "bob", "cat", "dan"]).await;
+            ann.resign().await.unwrap();
+            sim.settle().await;
+            for bot in 0..forgetful {
+                plant(&sim, bot, SimObservation::StorageLost);
+            }
+            sim.settle().await;
+
+            let block = Checkpoint {
+                height: 1,
+                id: BlockId([0; 32]),
+            };
+            plant_membership(&sim, ANN, MembershipEvent::Committed(block));
+        })
+    };
+    assert_eq!(
+        fork(1).unwrap_err().violation.unwrap().invariant,
+        LedgersAgree
+    );
+    assert_eq!(fork(2), Ok(()));
+}
+
+#[test]
+fn sole_voter_that_loses_its_disk_and_decides_again_is_no_violation() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = sim.join("bob", ann.invite().await.unwrap()).await;
+        bob.ready().await.unwrap();
+        sim.partition([&ann], [&bob]);
+        sim.inject(&ann, Fault::LoseDisk).await;
+        let rename = ProposedChange::rename("ann", "anne");
+        sim.bot("ann").propose(rename, "").await.unwrap();
+        sim.heal_and_settle().await;
+    });
+}
+
 fn removal(member: crate::identity::BotId, cause: StatusCause) -> MembershipEvent {
     MembershipEvent::MemberChanged {
         member,
