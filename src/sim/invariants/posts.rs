@@ -44,6 +44,11 @@ pub(super) struct Author {
     /// The positions among the bot's requests at which each content was published.
     positions: BTreeMap<Content, Vec<usize>>,
     count: usize,
+    /// `true` if the bot has lost stored state since its latest request.
+    has_lost_storage: bool,
+    /// The positions at which the bot may have gone on with a lower incarnation, because it had
+    /// lost its state and a clock had been wrong (H-8.1).
+    rollbacks: BTreeSet<usize>,
     /// The contents of the requests of this run that have not been answered.
     unanswered: BTreeMap<RequestId, Content>,
 }
@@ -67,6 +72,11 @@ impl Order {
         // because that leaves the most room for later posts.
         let next = self.0.entry(id.author).or_default();
         let Some(position) = positions.get(positions.partition_point(|other| other < next)) else {
+            let is_across_rollback =
+                |own: &usize| author.rollbacks.range(own + 1..*next).next().is_some();
+            if positions.iter().any(is_across_rollback) {
+                return Ok(());
+            }
             let message = format!("delivered {id:?} after a later post of its author");
             return Invariant::FifoOrder.violated(bot, message);
         };
@@ -183,6 +193,9 @@ impl PostModel {
             SimObservation::Protocol(Event::Broadcast(PostDelivery::Gap { author, .. })) => {
                 receiver.gaps.insert(*author);
             }
+            SimObservation::StorageLost => {
+                self.authors.entry(bot).or_default().has_lost_storage = true;
+            }
             _ => {}
         }
         Ok(())
@@ -192,6 +205,11 @@ impl PostModel {
     /// group now owe the delivery of that post.
     fn on_publish(&mut self, net: &Network, bot: usize, id: RequestId, content: Content) {
         let author = self.authors.entry(bot).or_default();
+        if core::mem::take(&mut author.has_lost_storage) && net.disturbances().has_had_wrong_clock()
+        {
+            author.rollbacks.insert(author.count);
+        }
+
         let positions = author.positions.entry(content.clone()).or_default();
         positions.push(author.count);
         author.count += 1;

@@ -341,6 +341,32 @@ fn reordered_posts_are_found() {
 }
 
 #[test]
+fn reordered_posts_are_excused_only_across_a_loss_of_state_with_a_wrong_clock() {
+    for (is_clock_wrong, loss_before, expected) in [
+        (true, b"2", None),
+        (true, b"1", Some(FifoOrder)),
+        (false, b"2", Some(FifoOrder)),
+    ] {
+        let result = Sim::try_run(1, async |sim| {
+            let [ann, _] = sim.community(["ann", "bob"]).await;
+            if is_clock_wrong {
+                sim.set_clock_offset(&ann, -1);
+            }
+            let [first, second] = [b"1", b"2"].map(|body| {
+                if body == loss_before {
+                    plant(&sim, ANN, SimObservation::StorageLost);
+                }
+                intercept_post(&sim, body)
+            });
+            plant_post(&sim, second);
+            plant_post(&sim, first);
+        });
+        let found = result.err().map(|it| it.violation.unwrap().invariant);
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
 fn reused_post_id_is_found() {
     expect(UniquePostIds, "sent two posts", async |sim, _| {
         let (post, _) = intercept_post(sim, b"original");
