@@ -2,6 +2,8 @@
 //! The simulator checks its invariants.
 #![no_main]
 
+use std::cell::Cell;
+
 use arbitrary::Arbitrary;
 use interbot::prelude::*;
 use interbot::sim::{Script, Sim};
@@ -25,9 +27,13 @@ enum Operation {
     },
 }
 
-async fn execute(bot: Bot, operation: Operation) -> Result<(), Error> {
-    let text = |size: u8| "x".repeat(usize::from(size).pow(2));
-    let (map, name) = (bot.map::<String>("facts"), |key: u8| (key % 4).to_string());
+/// Executes the operation with the number `serial`.
+async fn execute(bot: Bot, operation: Operation, serial: u32) -> Result<(), Error> {
+    // Values are distinct, so that the simulator can tell an old one from a new one.
+    let text = |size: u8| format!("{serial:x<width$}", width = usize::from(size).pow(2));
+    let name = |key: u8| (key % 4).to_string();
+    let map = bot.map::<String>("facts");
+
     match operation {
         Operation::Publish { size } => bot.topic::<String>("news").publish(&text(size)).await,
         Operation::Put { key, size } => map.put(&name(key), &text(size)).await,
@@ -35,11 +41,25 @@ async fn execute(bot: Bot, operation: Operation) -> Result<(), Error> {
     }
 }
 
+/// Receives all posts. The simulator checks their delivery only at a bot that has subscribed.
+async fn subscribe(bot: Bot) -> Result<(), Error> {
+    let mut posts = bot.topic::<String>("news").subscribe();
+    while posts.next().await.is_some() {}
+    Ok(())
+}
+
 fuzz_target!(|script: Script<Operation>| {
     let mut script = script;
     script.steps.truncate(MAX_STEPS);
     Sim::run(script.seed, async |sim| {
         sim.fixed_community(["ann", "bob", "cat"]).await;
-        sim.play(&script, execute).await;
+        sim.on_start(subscribe);
+
+        let serial = Cell::new(0);
+        sim.play(&script, |bot, operation| {
+            serial.update(|serial| serial + 1);
+            execute(bot, operation, serial.get())
+        })
+        .await;
     });
 });
