@@ -21,6 +21,7 @@ jobs:
           - features
           - ignored
           - soak
+          - swarm
           - properties
           - fuzz
           - verifpal

@@ -33,6 +33,7 @@ mod sim_app;
 mod sim_faults;
 mod soak;
 mod storage;
+mod swarm;
 mod tutorial;
 mod upgrades;
 

@@ -378,14 +378,17 @@ fn script_settles_after_a_write_with_a_fast_clock() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
+    /// The swarm test has owners who repair what they can. A user's test has none.
     #[test]
-    fn bots_converge_after_any_faults(
+    fn invited_bots_pass_the_invariants_under_any_faults(
         script in strategies::script_with_faults(3, "[a-e]", strategies::any_fault()),
     ) {
         Sim::try_run(script.seed, async |sim| {
-            sim.community(["ann", "bob", "cat"]).await;
-            sim.play(&script, async |bot, key| put(&bot, &key).await).await;
-            assert_eq!(keys(&sim.bot("ann")).await, keys(&sim.bot("cat")).await);
+            let ann = sim.create("ann").await;
+            for name in ["bob", "cat"] {
+                sim.join(name, ann.invite().await.unwrap()).await.ready().await.unwrap();
+            }
+            sim.play(&script, async |bot, key| bot.map("facts").put(&key, &true).await).await;
         })?;
     }
 }

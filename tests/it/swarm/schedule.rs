@@ -1,0 +1,289 @@
+//! What a seed draws.
+
+use std::fmt::Debug;
+use std::mem::discriminant;
+
+use interbot::api::{InvitedRole, MemberRole};
+use interbot::sim::{Fault, FaultPoint, Script, ScriptAction, strategies};
+use proptest::prelude::{Just, Strategy, prop_oneof};
+use proptest::sample::{Index, select};
+use serde::{Deserialize, Serialize};
+
+const MAX_BOTS: u8 = 14;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Schedule {
+    pub(super) founders: usize,
+    pub(super) has_fixed_members: bool,
+    /// The roles of the bots that the first founder invites.
+    pub(super) invited: Vec<InvitedRole>,
+    /// `true` if the script starts while the invited bots are still applying.
+    pub(super) starts_during_vote: bool,
+    pub(super) topology: Topology,
+    pub(super) has_slow_lines: bool,
+    pub(super) recovery: Recovery,
+    pub(super) script: Script<Operation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Topology {
+    Mesh,
+    /// Only the first founder has an address.
+    OneListener,
+    /// The first founder is the parent of all others.
+    Parent,
+}
+
+/// When the owners recover the community, with open invitations.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Recovery {
+    Never,
+    AfterScript,
+    BeforeScript,
+}
+
+/// A `size` is the square root of a number of bytes. `to` and `member` are indices of bots.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Operation {
+    Publish {
+        size: u8,
+    },
+    Put {
+        key: u8,
+        size: u8,
+    },
+    PutExpiring {
+        key: u8,
+        seconds: u8,
+    },
+    PutOwn {
+        key: u8,
+    },
+    Delete {
+        key: u8,
+    },
+    Append,
+    RemoveRecord,
+    Increment,
+    /// Deletes a second counter if it has reached 2, and otherwise increments it.
+    Cycle,
+    Send {
+        to: u8,
+    },
+    Call {
+        to: u8,
+    },
+    CallAll,
+    Claim {
+        task: u8,
+    },
+    Rename {
+        member: u8,
+    },
+    SetRole {
+        member: u8,
+        role: MemberRole,
+    },
+    Remove {
+        member: u8,
+    },
+    Resign,
+    Leave,
+}
+
+impl Schedule {
+    pub(super) fn faults(&self) -> impl Iterator<Item = (usize, Fault)> {
+        self.script
+            .steps
+            .iter()
+            .filter_map(|step| match step.action {
+                ScriptAction::Fault(fault) => Some((step.bot.into(), fault)),
+                ScriptAction::Run(_) => None,
+            })
+    }
+
+    pub(super) fn loses_state(&self, bot: usize) -> bool {
+        self.faults()
+            .any(|(victim, fault)| victim == bot && is_loss(fault))
+    }
+
+    pub(super) fn loses_any_state(&self) -> bool {
+        self.faults().any(|(_, fault)| is_loss(fault))
+    }
+
+    /// Returns `true` if the script has `bot` leave, or proposes to remove it or make it a reader.
+    pub(super) fn may_exclude(&self, bot: usize) -> bool {
+        self.script.steps.iter().any(|step| {
+            let subject = match step.action {
+                ScriptAction::Run(Operation::Leave) => step.bot,
+                ScriptAction::Run(
+                    Operation::Remove { member }
+                    | Operation::SetRole {
+                        member,
+                        role: MemberRole::Reader,
+                    },
+                ) => member,
+                _ => return false,
+            };
+            usize::from(subject) == bot
+        })
+    }
+
+    pub(super) fn may_lose_vote(&self, bot: u8) -> bool {
+        let may_be_demoted = self.script.steps.iter().any(|step| match step.action {
+            ScriptAction::Run(Operation::Resign) => step.bot == bot,
+            ScriptAction::Run(Operation::SetRole { member, .. }) => member == bot,
+            _ => false,
+        });
+        may_be_demoted || self.may_exclude(bot.into())
+    }
+
+    /// Returns `true` if invitations and direct messages, which last for seven days, can expire.
+    /// One day is allowed for wrong clocks.
+    pub(super) fn may_last_a_week(&self) -> bool {
+        let hours = self.faults().map(|(_, fault)| match fault {
+            Fault::FastForward { hours } => u32::from(hours),
+            _ => 0,
+        });
+        hours.sum::<u32>() >= 6 * 24
+    }
+
+    /// Makes the independently drawn parts fit together.
+    fn normalise(mut self) -> Self {
+        if self.has_fixed_members {
+            self.invited.clear();
+            self.recovery = Recovery::Never;
+        }
+        if self.invited.is_empty() {
+            self.founders = self.founders.max(2);
+        }
+
+        let bots = (self.founders + self.invited.len()) as u8;
+        for step in &mut self.script.steps {
+            step.bot %= bots;
+            if let ScriptAction::Run(
+                Operation::Send { to: index }
+                | Operation::Call { to: index }
+                | Operation::Rename { member: index }
+                | Operation::SetRole { member: index, .. }
+                | Operation::Remove { member: index },
+            ) = &mut step.action
+            {
+                *index %= bots;
+            }
+        }
+
+        // "At least one member needs a public address."
+        if self.topology == Topology::OneListener && self.may_exclude(0) {
+            self.topology = Topology::Mesh;
+        }
+        // An empty disk would put a bot on the old branch, and the script could not settle.
+        if self.recovery == Recovery::BeforeScript && self.loses_any_state() {
+            self.recovery = Recovery::AfterScript;
+        }
+        self
+    }
+}
+
+fn is_loss(fault: Fault) -> bool {
+    matches!(
+        fault,
+        Fault::LoseDisk | Fault::RestoreBackup | Fault::Crash(FaultPoint::TornWrite)
+    )
+}
+
+pub(super) fn any() -> impl Strategy<Value = Schedule> {
+    use InvitedRole::{Learner, Reader, Voter};
+
+    // Large communities are rare, because their cost grows quadratically.
+    let founders = prop_oneof![24 => 1..=3_usize, 7 => 4..=5_usize, 1 => 6..=12_usize];
+    let invited = proptest::collection::vec(select(&[Learner, Voter, Reader][..]), 0..=2);
+    let topology = prop_oneof![
+        3 => Just(Topology::Mesh),
+        2 => Just(Topology::OneListener),
+        1 => Just(Topology::Parent),
+    ];
+    let recovery = prop_oneof![
+        6 => Just(Recovery::Never),
+        1 => Just(Recovery::AfterScript),
+        1 => Just(Recovery::BeforeScript),
+    ];
+    let flags = [0.15, 0.4, 0.2].map(proptest::bool::weighted);
+
+    // A sample of each decides which kinds the script has.
+    let samples = (sample(operation()), sample(strategies::any_fault())).no_shrink();
+    let script = samples.prop_flat_map(|(operations, faults)| {
+        let operation = of_kinds(operation(), operations);
+        strategies::script_with_faults(
+            MAX_BOTS,
+            operation,
+            of_kinds(strategies::any_fault(), faults),
+        )
+    });
+
+    let parts = (recovery, topology, flags, script, invited, founders);
+    parts.prop_map(|(recovery, topology, flags, script, invited, founders)| {
+        let [has_fixed_members, starts_during_vote, has_slow_lines] = flags;
+        let schedule = Schedule {
+            founders,
+            has_fixed_members,
+            invited,
+            starts_during_vote,
+            topology,
+            has_slow_lines,
+            recovery,
+            script,
+        };
+        schedule.normalise()
+    })
+}
+
+fn sample<T: Debug>(strategy: impl Strategy<Value = T>) -> impl Strategy<Value = Vec<T>> {
+    proptest::collection::vec(strategy, 1..=10)
+}
+
+/// Restricts `strategy` to the variants of an enum that occur in `sample`.
+fn of_kinds<T: Debug>(
+    strategy: impl Strategy<Value = T>,
+    sample: Vec<T>,
+) -> impl Strategy<Value = T> {
+    let kinds: Vec<_> = sample.iter().map(discriminant).collect();
+    strategy.prop_filter("another kind", move |value| {
+        kinds.contains(&discriminant(value))
+    })
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    use MemberRole::{Learner, Reader, Voter};
+    use Operation::*;
+
+    let size = prop_oneof![3 => 0..16_u8, 1 => 16..=250_u8];
+    let role = select(&[Learner, Voter, Reader][..]);
+    let arguments = (0..3_u8, size, 0..MAX_BOTS, role);
+    let kind = proptest::arbitrary::any::<Index>().no_shrink();
+    (kind, arguments).prop_map(|(kind, (key, size, member, role))| {
+        *kind.get(&[
+            Publish { size },
+            Put { key, size },
+            PutExpiring {
+                key,
+                seconds: size + 1,
+            },
+            PutOwn { key },
+            Delete { key },
+            Append,
+            RemoveRecord,
+            Increment,
+            Cycle,
+            Send { to: member },
+            Call { to: member },
+            CallAll,
+            Claim { task: key },
+            Rename { member },
+            SetRole { member, role },
+            Remove { member },
+            Resign,
+            Leave,
+        ])
+    })
+}
