@@ -93,7 +93,7 @@ impl Cli {
     }
 
     pub(crate) fn output(&self) -> Output {
-        Output { json: self.json }
+        Output::new(self.json)
     }
 
     /// Returns `true` if the command runs a bot with `--rpc`.

@@ -1,6 +1,7 @@
-//! The diagnostic log on standard error, which `RUST_LOG` selects.
+//! The log on standard error: what `RUST_LOG` selects, and the remarks of a bot's own process.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::OnceLock;
 
 use tracing_subscriber::EnvFilter;
 
@@ -10,37 +11,40 @@ use crate::log_queue::LogQueue;
 /// and the plugins would pass those on to the bot's owner.
 const DEFAULT_LOG_FILTER: &str = "error,iroh::socket=off";
 
-#[derive(Clone)]
-pub(crate) struct Diagnostics(LogQueue<Vec<u8>>);
+static QUEUE: OnceLock<LogQueue<Vec<u8>>> = OnceLock::new();
 
-impl Diagnostics {
-    /// Installs the global `tracing` subscriber.
-    pub(crate) fn start() -> Self {
-        let queue = LogQueue::start(|line: Vec<u8>| drop(io::stderr().write_all(&line)));
+/// Installs the global `tracing` subscriber.
+pub(crate) fn start() {
+    let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
+        Ok(directives) if !directives.is_empty() => EnvFilter::new(directives),
+        _ => EnvFilter::new(DEFAULT_LOG_FILTER),
+    };
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(io::stderr().is_terminal())
+        .with_writer(|| Writer)
+        .init();
+}
 
-        let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
-            Ok(directives) if !directives.is_empty() => EnvFilter::new(directives),
-            _ => EnvFilter::new(DEFAULT_LOG_FILTER),
-        };
-        let writer = Self(queue.clone());
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_ansi(io::stderr().is_terminal())
-            .with_writer(move || writer.clone())
-            .init();
-        Self(queue)
-    }
+/// Queues `line`, which ends with a newline.
+pub(crate) fn push(line: Vec<u8>) {
+    let write = |line: Vec<u8>| drop(anstream::stderr().write_all(&line));
+    QUEUE.get_or_init(|| LogQueue::start(write)).push(line);
+}
 
-    /// Waits briefly for the queued lines to be written.
-    pub(crate) fn finish(self) {
-        self.0.flush();
+/// Waits briefly for the queued lines to be written.
+pub(crate) fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
     }
 }
 
+struct Writer;
+
 /// Never fails, because the subscriber would report that with `eprintln!`, which can panic.
-impl Write for Diagnostics {
+impl Write for Writer {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.push(line.into());
+        push(line.into());
         Ok(line.len())
     }
 

@@ -41,16 +41,15 @@ use std::process::ExitCode;
 use tokio::runtime::Builder;
 
 use crate::cli::Cli;
-use crate::diagnostics::Diagnostics;
 use crate::error::{Context, Result};
 
 fn main() -> ExitCode {
     let cli = Cli::from_arguments();
     let output = cli.output();
 
-    let diagnostics = Diagnostics::start();
+    diagnostics::start();
     let result = execute(cli);
-    diagnostics.finish();
+    diagnostics::flush();
 
     match result {
         Ok(()) => ExitCode::SUCCESS,

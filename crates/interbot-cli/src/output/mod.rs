@@ -30,9 +30,25 @@ const HINT: Style = AnsiColor::Cyan.on_default().bold();
 #[derive(Clone, Copy)]
 pub(crate) struct Output {
     pub(crate) json: bool,
+    queues_notes: bool,
 }
 
 impl Output {
+    pub(crate) const fn new(json: bool) -> Self {
+        Self {
+            json,
+            queues_notes: false,
+        }
+    }
+
+    /// Returns an output whose warnings, hints and notes never wait for their reader.
+    pub(crate) const fn with_queued_notes(self) -> Self {
+        Self {
+            queues_notes: true,
+            ..self
+        }
+    }
+
     /// Prints `value` as one line of JSON, or else the result of `text`, unless that is empty.
     ///
     /// Ends the process successfully if the reader has closed the pipe, as `head` does.
@@ -89,7 +105,12 @@ impl Output {
 
     /// Prints a remark on standard error, unless the output is JSON.
     pub(crate) fn note(self, message: &str) {
-        if !self.json {
+        if self.json {
+            return;
+        }
+        if self.queues_notes {
+            crate::diagnostics::push(format!("{message}\n").into());
+        } else {
             write_stderr(message);
         }
     }

@@ -36,9 +36,7 @@ pub(super) fn ignore_signals(output: Output) -> Result<()> {
     tokio::spawn(async move {
         loop {
             signal.await;
-            // The write blocks if the application does not read the log.
-            let note = "interbot ignores a signal, and stops when its application does.";
-            let _ = tokio::task::spawn_blocking(move || output.note(note)).await;
+            output.note("interbot ignores a signal, and stops when its application does.");
             // A handler stays installed for the life of the process, even without a listener.
             let Ok(next) = next_signal() else { return };
             signal = next;

@@ -137,6 +137,7 @@ impl StartVerb {
 
     /// Runs the bot until it stops.
     pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
+        let output = output.with_queued_notes();
         let start = async {
             let config = config?;
             if !self.bot().embedded {

@@ -196,6 +196,7 @@ impl Service {
         if self.is_rpc {
             // The parent has been told that the bot stopped, and has to register everything again.
             self.log.flush().await;
+            crate::diagnostics::flush();
             std::process::exit(EXIT_RESTART);
         }
         self.start(self.builder()).await.map(Some)

@@ -9,7 +9,11 @@ use crate::support::{Process, TestBot, wait_until};
 /// Checks that a bot which logs everything to `log` starts, admits a member and stops.
 fn check_bot_works(log: OwnedFd) {
     let mut bot = TestBot::new();
-    let mut command = bot.command("create --name ann --listen 127.0.0.1:0");
+    bot.start("create --name ann --listen 127.0.0.1:0");
+    bot.stop();
+
+    // This start warns of an option that is not saved.
+    let mut command = bot.command("create --listen 127.0.0.1:0 --transports tcp");
     command.env("RUST_LOG", "trace");
     bot.process = Some(Process::spawn_with_output(&mut command, log));
 
