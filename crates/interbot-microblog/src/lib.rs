@@ -40,6 +40,7 @@ mod message;
 mod names;
 mod reader;
 mod registration;
+mod rendezvous;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,7 @@ pub use http::BlogRequest;
 pub use key::{BlogKey, BlogPublicKey};
 pub use message::{BlogDatagram, BlogDatagramError, BlogMessage};
 pub use names::{BlogName, BlogNameError};
+pub use rendezvous::Rendezvous;
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
 /// Rate limit for the signing and verification work that unauthenticated peers can trigger.

@@ -5,9 +5,6 @@
     reason = "clippy does not recognise test helpers as test code"
 )]
 
-#[path = "../src/bin/interbot-microblog/rendezvous.rs"]
-mod rendezvous;
-
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
@@ -17,11 +14,9 @@ use bytes::Bytes;
 use interbot::{Instant, Now, UnixMillis};
 use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
-    BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog,
+    BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog, Rendezvous,
 };
 use interbot_testkit::network::{Input, Simulation, TestNetwork};
-
-use rendezvous::Rendezvous;
 
 /// The index of the rendezvous server among the hosts of the test network. The peers are numbered
 /// after it.

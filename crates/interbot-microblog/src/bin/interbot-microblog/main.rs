@@ -3,7 +3,6 @@
 mod host;
 mod https;
 mod net;
-mod rendezvous;
 mod serve;
 mod storage;
 mod timeline;

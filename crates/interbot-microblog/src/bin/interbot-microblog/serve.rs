@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use interbot_microblog::Rendezvous;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -24,7 +25,6 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::net::{Clock, Socket};
-use crate::rendezvous::Rendezvous;
 use crate::{Failure, Options, failure, random, read_key};
 
 /// Maximum number of concurrent connections. A further one replaces the oldest, so that clients

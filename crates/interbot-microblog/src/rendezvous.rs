@@ -3,17 +3,22 @@
 //! It binds names to keys, lists the addresses that pass a return-routability check, and relays NAT
 //! traversal requests.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::fmt;
+use core::net::{IpAddr, SocketAddr};
+use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
 use interbot::Rate;
 use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::debug;
-use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
+
+use crate::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 
 /// How long the rendezvous server keeps listing a peer's address after the latest `Hello` message
 /// from that address. This equals the protocol's session lifetime.
@@ -46,7 +51,7 @@ const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
 };
 
 /// Outgoing datagrams, with their destinations.
-pub(crate) type Datagrams = Vec<(SocketAddr, Bytes)>;
+type Datagrams = Vec<(SocketAddr, Bytes)>;
 
 /// The binding of a peer name to a public key, or to no key for a peer that does not sign.
 struct Registration {
@@ -70,7 +75,7 @@ struct Challenge {
 }
 
 /// The state of the rendezvous server.
-pub(crate) struct Rendezvous {
+pub struct Rendezvous {
     key: BlogKey,
     seed: [u8; 32],
     udp: SocketAddr,
@@ -81,10 +86,19 @@ pub(crate) struct Rendezvous {
     datagram_limit: TokenBucket,
 }
 
+impl fmt::Debug for Rendezvous {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The seed is secret.
+        f.debug_struct("Rendezvous")
+            .field("udp", &self.udp)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Rendezvous {
     /// Creates a rendezvous server with no registered peers. `seed` must be random, and `udp` is
     /// the address of the server's UDP socket.
-    pub(crate) fn new(key: BlogKey, seed: [u8; 32], udp: SocketAddr, now: Instant) -> Self {
+    pub fn new(key: BlogKey, seed: [u8; 32], udp: SocketAddr, now: Instant) -> Self {
         Self {
             key,
             seed,
@@ -99,7 +113,7 @@ impl Rendezvous {
 
     /// Returns the status and the body of the response to an HTTP request. `local_ip` is the
     /// address on which the request arrived.
-    pub(crate) fn handle_request(
+    pub fn handle_request(
         &mut self,
         now: Instant,
         local_ip: IpAddr,
@@ -152,12 +166,7 @@ impl Rendezvous {
     }
 
     /// Handles a received datagram, and returns the datagrams to send.
-    pub(crate) fn handle_datagram(
-        &mut self,
-        now: Instant,
-        from: SocketAddr,
-        bytes: &[u8],
-    ) -> Datagrams {
+    pub fn handle_datagram(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) -> Datagrams {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let Ok(datagram) = BlogDatagram::decode(bytes) else {
             debug!(%from, len = bytes.len(), "dropping malformed datagram");
@@ -217,7 +226,7 @@ impl Rendezvous {
         }
         .encode(datagram.id, Some(&self.key));
 
-        let name = std::str::from_utf8(name)
+        let name = core::str::from_utf8(name)
             .ok()
             .and_then(|name| BlogName::new(name).ok());
         let Some(name) = name.filter(|name| self.names.contains_key(name)) else {
@@ -241,7 +250,7 @@ impl Rendezvous {
 
     /// Retransmits the return-routability challenges that are due, and drops those that have run
     /// out of attempts.
-    pub(crate) fn handle_timeout(&mut self, now: Instant) -> Datagrams {
+    pub fn handle_timeout(&mut self, now: Instant) -> Datagrams {
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
         });
@@ -259,7 +268,7 @@ impl Rendezvous {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
     /// set.
-    pub(crate) fn wake_at(&self) -> Option<Instant> {
+    pub fn wake_at(&self) -> Option<Instant> {
         self.challenges
             .values()
             .map(|challenge| challenge.due)
@@ -410,10 +419,11 @@ fn unescape(segment: &str) -> Option<String> {
     let mut rest = segment.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
-            b'%' => {
-                u8::from_str_radix(std::str::from_utf8(&[rest.next()?, rest.next()?]).ok()?, 16)
-                    .ok()?
-            }
+            b'%' => u8::from_str_radix(
+                core::str::from_utf8(&[rest.next()?, rest.next()?]).ok()?,
+                16,
+            )
+            .ok()?,
             byte => byte,
         });
     }
