@@ -1,4 +1,4 @@
-//! A sans-IO peer for a Merkle-tree micro-blogging protocol over UDP.
+//! A sans-IO peer and server for a Merkle-tree micro-blogging protocol over UDP.
 //!
 //! The protocol was defined for the 2022-23 course *Protocoles Internet* at Université Paris Cité,
 //! and this crate is wire compatible with other implementations of it. Each peer publishes its
@@ -7,7 +7,8 @@
 //!
 //! The entry point is [`Microblog`]. It registers a name with the server, serves this peer's tree,
 //! and follows other peers. It verifies every node against its hash, and delivers each post once,
-//! in tree order. The [specification](crate::spec) describes the wire format and the behaviour.
+//! in tree order. [`Rendezvous`] is the server. The [specification](crate::spec) describes the wire
+//! format and the behaviour.
 //!
 //! # Examples
 //!
@@ -40,6 +41,7 @@ mod message;
 mod names;
 mod reader;
 mod registration;
+mod registry;
 mod rendezvous;
 mod requests;
 #[cfg(test)]
@@ -69,7 +71,8 @@ pub use http::BlogRequest;
 pub use key::{BlogKey, BlogPublicKey};
 pub use message::{BlogDatagram, BlogDatagramError, BlogMessage};
 pub use names::{BlogName, BlogNameError};
-pub use rendezvous::Rendezvous;
+pub use registry::StoredNamesError;
+pub use rendezvous::{Rendezvous, RendezvousAction};
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
 /// Rate limit for the signing and verification work that unauthenticated peers can trigger.

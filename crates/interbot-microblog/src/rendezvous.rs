@@ -3,10 +3,10 @@
 //! It binds names to keys, lists the addresses that pass a return-routability check, and relays NAT
 //! traversal requests.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use alloc::{format, vec};
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
@@ -18,18 +18,14 @@ use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::debug;
 use serde_json::{Value, json};
 
-use crate::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
+use crate::registry::{Registry, StoredNamesError};
+use crate::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName};
 
 /// How long the rendezvous server keeps listing a peer's address after the latest `Hello` message
 /// from that address. This equals the protocol's session lifetime.
 const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
-/// How long a registered peer name stays bound to its public key after the peer was last seen.
-const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// How long a newly registered peer name stays reserved if none of the peer's addresses passes the
-/// return-routability check.
-const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
-/// Maximum number of peer names registered with the rendezvous server.
-const MAX_NAMES: usize = 10_000;
+/// How often the stored names are rewritten, which drops outdated lines and updates the lifetimes.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Maximum number of addresses that the rendezvous server lists per peer. When it is exceeded, the
 /// least recently seen address is evicted.
 const MAX_ADDRESSES: usize = 8;
@@ -50,13 +46,24 @@ const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
     name: b"",
 };
 
-/// Outgoing datagrams, with their destinations.
-type Datagrams = Vec<(SocketAddr, Bytes)>;
-
-/// The binding of a peer name to a public key, or to no key for a peer that does not sign.
-struct Registration {
-    key: Option<BlogPublicKey>,
-    until: Instant,
+/// An action for the host of a [`Rendezvous`] to perform. Actions must be performed in order.
+///
+/// The enum is exhaustive, because a host must handle every variant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the host must perform every action"]
+pub enum RendezvousAction {
+    /// Send a UDP datagram.
+    Send {
+        /// The destination. An IPv4 address is never in its IPv4-mapped form.
+        to: SocketAddr,
+        /// The encoded datagram.
+        bytes: Bytes,
+    },
+    /// Append this line, which includes its line break, to the stored names. It must be durable
+    /// before the server gets its next input.
+    AppendName(String),
+    /// Replace the stored names by this text, atomically and durably. This keeps them below 14 MB.
+    ReplaceNames(String),
 }
 
 /// An address that has passed the return-routability check.
@@ -74,16 +81,24 @@ struct Challenge {
     due: Instant,
 }
 
-/// The state of the rendezvous server.
+/// The state machine of the rendezvous server.
+///
+/// It binds up to 10,000 names to keys, lists the peers' addresses, and relays requests for NAT
+/// traversal. See section 4 and MB-10 of the [specification](crate::spec).
+///
+/// After every call, drain [`poll`](Self::poll) and arrange to call
+/// [`handle_timeout`](Self::handle_timeout) at [`wake_at`](Self::wake_at).
 pub struct Rendezvous {
     key: BlogKey,
     seed: [u8; 32],
     udp: SocketAddr,
-    names: BTreeMap<BlogName, Registration>,
+    names: Registry,
+    next_rewrite: Instant,
     listings: BTreeMap<SocketAddr, Listing>,
     challenges: BTreeMap<SocketAddr, Challenge>,
     challenge_count: u64,
     datagram_limit: TokenBucket,
+    outbox: VecDeque<RendezvousAction>,
 }
 
 impl fmt::Debug for Rendezvous {
@@ -96,23 +111,44 @@ impl fmt::Debug for Rendezvous {
 }
 
 impl Rendezvous {
-    /// Creates a rendezvous server with no registered peers. `seed` must be random, and `udp` is
-    /// the address of the server's UDP socket.
-    pub fn new(key: BlogKey, seed: [u8; 32], udp: SocketAddr, now: Instant) -> Self {
-        Self {
+    /// Creates a server whose UDP socket is bound to `udp`.
+    ///
+    /// `seed` must be 32 fresh random bytes on every start. `stored_names` is what the
+    /// [actions](RendezvousAction) of earlier runs have stored, and is empty on the first start.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoredNamesError`] if `stored_names` has an invalid line, other than a last one
+    /// that a crash has left incomplete.
+    pub fn new(
+        key: BlogKey,
+        seed: [u8; 32],
+        udp: SocketAddr,
+        stored_names: &[u8],
+        now: Instant,
+    ) -> Result<Self, StoredNamesError> {
+        let mut server = Self {
             key,
             seed,
             udp,
-            names: BTreeMap::new(),
+            names: Registry::decode(now, stored_names)?,
+            next_rewrite: now,
             listings: BTreeMap::new(),
             challenges: BTreeMap::new(),
             challenge_count: 0,
             datagram_limit: TokenBucket::new(DATAGRAM_RATE, now),
-        }
+            outbox: VecDeque::new(),
+        };
+
+        // Nothing may be appended to an incomplete line.
+        server.rewrite_names(now);
+        Ok(server)
     }
 
-    /// Returns the status and the body of the response to an HTTP request. `local_ip` is the
-    /// address on which the request arrived.
+    /// Returns the status and the body of the response to an HTTP request.
+    ///
+    /// `local_ip` is the address on which the request arrived. `path` is still percent-encoded, and
+    /// has no query. The host should limit `body`, for which 8 KiB is ample.
     pub fn handle_request(
         &mut self,
         now: Instant,
@@ -121,9 +157,7 @@ impl Rendezvous {
         path: &str,
         body: &[u8],
     ) -> (u16, Vec<u8>) {
-        self.listings.retain(|_, listing| now < listing.until);
-        self.names
-            .retain(|_, registration| now < registration.until);
+        self.expire(now);
 
         match (method, path) {
             ("GET", "/server-key") => (200, self.key.public().to_bytes().into()),
@@ -155,7 +189,7 @@ impl Rendezvous {
                 None => (404, b"no such peer\n".into()),
             },
             ("POST", "/register") => {
-                let (status, reason) = self.register(now, body);
+                let (status, reason) = self.names.register(now, body);
                 (status, reason.into())
             }
             _ => (
@@ -165,16 +199,16 @@ impl Rendezvous {
         }
     }
 
-    /// Handles a received datagram, and returns the datagrams to send.
-    pub fn handle_datagram(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) -> Datagrams {
+    /// Handles a received datagram.
+    pub fn handle_datagram(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let Ok(datagram) = BlogDatagram::decode(bytes) else {
             debug!(%from, len = bytes.len(), "dropping malformed datagram");
-            return Vec::new();
+            return;
         };
         if !self.datagram_limit.try_consume(now) {
             debug!(%from, "dropping datagram that exceeds the rate limit");
-            return Vec::new();
+            return;
         }
 
         match datagram.message {
@@ -191,23 +225,20 @@ impl Rendezvous {
                         self.refresh(now, from, None);
                     }
                 }
-                Vec::new()
             }
             // Relay only between listed addresses, so that the server cannot be used as a reflector
             // against third parties.
             BlogMessage::NatTraversalClient(to)
                 if self.listings.contains_key(&from) && self.listings.contains_key(&to) =>
             {
-                vec![(
-                    to,
-                    BlogMessage::NatTraversalServer(from).encode(0, Some(&self.key)),
-                )]
+                let notice = BlogMessage::NatTraversalServer(from).encode(0, Some(&self.key));
+                self.send(to, notice);
             }
             message if message.kind() < 128 => {
                 let reason = b"the rendezvous server has no posts; use GET /peers to find peers";
-                vec![(from, BlogMessage::Error(reason).encode(datagram.id, None))]
+                self.send(from, BlogMessage::Error(reason).encode(datagram.id, None));
             }
-            _ => Vec::new(),
+            _ => {}
         }
     }
 
@@ -219,85 +250,92 @@ impl Rendezvous {
         from: SocketAddr,
         name: &[u8],
         datagram: &BlogDatagram<'_>,
-    ) -> Datagrams {
+    ) {
         let reply = BlogMessage::HelloReply {
             flags: 0,
             name: b"",
         }
         .encode(datagram.id, Some(&self.key));
+        self.send(from, reply);
 
         let name = core::str::from_utf8(name)
             .ok()
             .and_then(|name| BlogName::new(name).ok());
-        let Some(name) = name.filter(|name| self.names.contains_key(name)) else {
-            return vec![(from, reply)];
+        let Some(name) = name.filter(|name| self.names.get(name).is_some()) else {
+            return;
         };
         if !self.authenticate(&name, datagram) {
             let reason = b"Hello is not signed by the key registered for this name";
-            return vec![
-                (from, reply),
-                (from, BlogMessage::Error(reason).encode(0, None)),
-            ];
+            return self.send(from, BlogMessage::Error(reason).encode(0, None));
         }
 
-        let challenge = if self.refresh(now, from, Some(&name)) {
-            None
-        } else {
-            self.send_challenge(now, from, name)
-        };
-        [(from, reply)].into_iter().chain(challenge).collect()
+        if !self.refresh(now, from, Some(&name)) {
+            self.send_challenge(now, from, name);
+        }
     }
 
-    /// Retransmits the return-routability challenges that are due, and drops those that have run
-    /// out of attempts.
-    pub fn handle_timeout(&mut self, now: Instant) -> Datagrams {
+    /// Runs the timers that have expired. Early and repeated calls are harmless.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        if self.next_rewrite <= now {
+            self.rewrite_names(now);
+        }
+
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
         });
 
-        let mut datagrams = Vec::new();
         for (to, challenge) in &mut self.challenges {
             if challenge.due <= now {
                 challenge.due = now + CHALLENGE_TIMEOUTS[challenge.sent];
                 challenge.sent += 1;
-                datagrams.push((*to, CHALLENGE.encode(challenge.id, Some(&self.key))));
+                self.outbox.push_back(RendezvousAction::Send {
+                    to: *to,
+                    bytes: CHALLENGE.encode(challenge.id, Some(&self.key)),
+                });
             }
         }
-        datagrams
     }
 
-    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
-    /// set.
-    pub fn wake_at(&self) -> Option<Instant> {
+    /// Frees a name, for example because its key is lost, so that any key can register it. Returns
+    /// `false` and changes nothing if the name is not registered.
+    pub fn free(&mut self, now: Instant, name: &BlogName) -> bool {
+        if !self.names.remove(name) {
+            return false;
+        }
+
+        self.listings.retain(|_, listing| listing.name != *name);
+        self.rewrite_names(now);
+        true
+    }
+
+    /// Returns the next action, or `None` if the queue is empty.
+    pub fn poll(&mut self) -> Option<RendezvousAction> {
+        self.outbox.pop_front()
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
+    #[must_use]
+    pub fn wake_at(&self) -> Instant {
         self.challenges
             .values()
             .map(|challenge| challenge.due)
-            .min()
+            .fold(self.next_rewrite, Instant::min)
     }
 
-    /// Handles `POST /register`, and returns the status and the body of the response.
-    fn register(&mut self, now: Instant, body: &[u8]) -> (u16, &'static str) {
-        let Some((name, key)) = read_registration(body) else {
-            return (400, "invalid name or key\n");
-        };
+    fn send(&mut self, to: SocketAddr, bytes: Bytes) {
+        self.outbox.push_back(RendezvousAction::Send { to, bytes });
+    }
 
-        match self.names.get(&name) {
-            Some(known) if known.key != key => {
-                (400, "bad key: name is registered with another key\n")
-            }
-            Some(_) => (204, ""),
-            None if self.names.len() >= MAX_NAMES => (503, "too many registered names\n"),
-            None => {
-                self.names.insert(
-                    name,
-                    Registration {
-                        key,
-                        until: now + UNCONFIRMED_NAME_LIFETIME,
-                    },
-                );
-                (204, "")
-            }
-        }
+    fn expire(&mut self, now: Instant) {
+        self.listings.retain(|_, listing| now < listing.until);
+        self.names.expire(now);
+    }
+
+    fn rewrite_names(&mut self, now: Instant) {
+        self.expire(now);
+        self.next_rewrite = now + REWRITE_INTERVAL;
+        let text = self.names.encode(now);
+        self.outbox.push_back(RendezvousAction::ReplaceNames(text));
     }
 
     /// Returns a peer's addresses and key as JSON, given its percent-encoded name. Returns `None`
@@ -340,22 +378,16 @@ impl Rendezvous {
         };
 
         listing.until = now + LISTING_LIFETIME;
-        if let Some(registration) = self.names.get_mut(&listing.name) {
-            registration.until = now + NAME_LIFETIME;
+        if let Some(line) = self.names.renew(now, &listing.name) {
+            self.outbox.push_back(RendezvousAction::AppendName(line));
         }
         true
     }
 
-    /// Starts a return-routability check and returns its datagram. Returns `None` if one is pending
-    /// for this address, or if too many are pending.
-    fn send_challenge(
-        &mut self,
-        now: Instant,
-        to: SocketAddr,
-        name: BlogName,
-    ) -> Option<(SocketAddr, Bytes)> {
+    /// Starts a return-routability check, unless one is pending for this address, or too many are.
+    fn send_challenge(&mut self, now: Instant, to: SocketAddr, name: BlogName) {
         if self.challenges.len() >= MAX_CHALLENGES || self.challenges.contains_key(&to) {
-            return None;
+            return;
         }
 
         self.challenge_count += 1;
@@ -374,7 +406,7 @@ impl Rendezvous {
                 due: now + CHALLENGE_TIMEOUTS[0],
             },
         );
-        Some((to, CHALLENGE.encode(id, Some(&self.key))))
+        self.send(to, CHALLENGE.encode(id, Some(&self.key)));
     }
 
     /// Adds a peer's address to the server's directory, after it has passed the return-routability
@@ -401,16 +433,6 @@ impl Rendezvous {
 
 fn address_json(address: SocketAddr) -> Value {
     json!({ "ip": address.ip().to_string(), "port": address.port() })
-}
-
-/// Parses the body of `POST /register`. The key is `None` for a peer that does not sign.
-fn read_registration(body: &[u8]) -> Option<(BlogName, Option<BlogPublicKey>)> {
-    let body: Value = serde_json::from_slice(body).ok()?;
-    let name = BlogName::new(body["name"].as_str()?).ok()?;
-    match body["key"].as_str().unwrap_or_default() {
-        "" => Some((name, None)),
-        key => Some((name, Some(BlogPublicKey::from_text(key)?))),
-    }
 }
 
 /// Decodes a percent-encoded path segment. Returns `None` if it is malformed or not UTF-8.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use interbot::{Instant, Now, UnixMillis};
 use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
-    BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog, Rendezvous,
+    BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog, Rendezvous, RendezvousAction,
 };
 use interbot_testkit::network::{Input, Simulation, TestNetwork};
 
@@ -54,6 +54,20 @@ fn address(index: usize) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, index as u8 + 1], 4_000))
 }
 
+fn new_server(udp: SocketAddr) -> Rendezvous {
+    Rendezvous::new(key(SERVER), [1; 32], udp, b"", Instant::ZERO).unwrap()
+}
+
+/// Drains the server's actions, and returns the datagrams among them.
+fn sent_by(server: &mut Rendezvous) -> Vec<(SocketAddr, Bytes)> {
+    std::iter::from_fn(|| server.poll())
+        .filter_map(|action| match action {
+            RendezvousAction::Send { to, bytes } => Some((to, bytes)),
+            _ => None,
+        })
+        .collect()
+}
+
 /// A peer in the test network, with the data that it has persisted and the events that it has
 /// emitted.
 struct Peer {
@@ -90,7 +104,7 @@ impl BlogNetwork {
             conditions,
             poll_interval: Duration::from_secs(30),
             sockets,
-            server: Rendezvous::new(key(SERVER), [1; 32], server_address, Instant::ZERO),
+            server: new_server(server_address),
             peers: BTreeMap::new(),
             nat_mappings: BTreeMap::new(),
         };
@@ -221,9 +235,7 @@ impl BlogNetwork {
         let (length, address) = self.sockets[to].recv_from(&mut buffer).unwrap();
         let (now, bytes) = (self.clock(), &buffer[..length]);
         if to == SERVER {
-            for (to, bytes) in self.server.handle_datagram(now.instant, address, bytes) {
-                self.send(SERVER, to, bytes);
-            }
+            self.server.handle_datagram(now.instant, address, bytes);
         } else if let Some(peer) = self.peers.get_mut(&to) {
             peer.received += usize::from(from != SERVER);
             peer.blog.handle_datagram(now, address, bytes);
@@ -252,11 +264,7 @@ impl Simulation for BlogNetwork {
         let now = self.clock();
         match input {
             Input::Start | Input::Crash | Input::Undeliverable { .. } => {}
-            Input::Timeout if index == SERVER => {
-                for (to, bytes) in self.server.handle_timeout(now.instant) {
-                    self.send(SERVER, to, bytes);
-                }
-            }
+            Input::Timeout if index == SERVER => self.server.handle_timeout(now.instant),
             Input::Timeout => self.peers.get_mut(&index).unwrap().blog.handle_timeout(now),
             Input::Datagram { from, message } => self.deliver(from, index, &message),
             _ => unreachable!("this harness causes no other input"),
@@ -265,7 +273,10 @@ impl Simulation for BlogNetwork {
 
     fn poll(&mut self, index: usize) -> Option<Duration> {
         if index == SERVER {
-            return Some(self.server.wake_at()?.since(Instant::ZERO));
+            for (to, bytes) in sent_by(&mut self.server) {
+                self.send(SERVER, to, bytes);
+            }
+            return Some(self.server.wake_at().since(Instant::ZERO));
         }
         while let Some(action) = self.peers.get_mut(&index)?.blog.poll() {
             match action {
@@ -401,7 +412,7 @@ fn server_binds_peer_name_to_first_registered_key() {
 
 #[test]
 fn server_lists_address_only_after_return_routability_check() {
-    let mut server = Rendezvous::new(key(SERVER), [1; 32], address(SERVER), Instant::ZERO);
+    let mut server = new_server(address(SERVER));
     let request = BlogRequest::Register {
         name: name(1),
         key: key(1).public(),
@@ -421,13 +432,15 @@ fn server_lists_address_only_after_return_routability_check() {
         }
         .encode(1, Some(key))
     };
-    let replies = server.handle_datagram(now, address(1), &hello(&key(2)));
+    server.handle_datagram(now, address(1), &hello(&key(2)));
+    let replies = sent_by(&mut server);
     let kinds: Vec<u8> = replies
         .iter()
         .map(|(_, bytes)| BlogDatagram::decode(bytes).unwrap().message.kind())
         .collect();
     assert_eq!(kinds, [128, 254], "the Hello is signed by another key");
-    let replies = server.handle_datagram(now, address(1), &hello(&key(1)));
+    server.handle_datagram(now, address(1), &hello(&key(1)));
+    let replies = sent_by(&mut server);
     let [reply, challenge] = [&replies[0], &replies[1]].map(|(to, bytes)| {
         assert_eq!(*to, address(1));
         let datagram = BlogDatagram::decode(bytes).unwrap();
@@ -457,21 +470,18 @@ fn server_lists_address_only_after_return_routability_check() {
     }
     // NAT traversal is relayed only if both addresses are listed.
     let traversal = BlogMessage::NatTraversalClient(address(2)).encode(0, Some(&key(1)));
-    assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
+    server.handle_datagram(now, address(1), &traversal);
+    assert_eq!(sent_by(&mut server), []);
     server.handle_datagram(now, address(1), &hello_reply(challenge.0, &key(1)));
     assert_eq!(peers(&mut server), b"ann\n");
-    assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
-    assert_eq!(server.wake_at(), None);
+    server.handle_datagram(now, address(1), &traversal);
+    assert_eq!(sent_by(&mut server), []);
+    assert_eq!(server.wake_at(), now + Duration::from_secs(3_600));
 }
 
 #[test]
 fn server_rejects_invalid_http_requests() {
-    let mut server = Rendezvous::new(
-        key(SERVER),
-        [1; 32],
-        "0.0.0.0:9".parse().unwrap(),
-        Instant::ZERO,
-    );
+    let mut server = new_server("0.0.0.0:9".parse().unwrap());
     let mut request = |method, path, body: &[u8]| {
         let (status, body) =
             server.handle_request(Instant::ZERO, address(0).ip(), method, path, body);

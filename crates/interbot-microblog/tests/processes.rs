@@ -211,6 +211,43 @@ fn reply_typed_in_terminal_is_shown_below_its_post() {
     std::fs::remove_dir_all(&directory).expect("the directory exists");
 }
 
+#[test]
+fn name_survives_killed_server_until_operator_frees_it() {
+    let directory = temp_directory("names");
+    let registers = |url: &str, key: &str| {
+        let peer = Program::start(
+            &directory,
+            &["--name", "bob", "--key", key, "--server", url],
+        );
+        let line = peer.lines.recv_timeout(OUTPUT_TIMEOUT);
+        line.is_ok_and(|line| line["event"] == "registered")
+    };
+    let frees = |key: &str, name: &str| {
+        let arguments = ["--key", key, "--free", name];
+        let mut program = Program::spawn(Command::new(PROGRAM), &directory, &arguments);
+        program.child.wait().unwrap().success()
+    };
+
+    let (server, url) = Program::server(&directory);
+    assert!(registers(&url, "old.key"));
+    drop(server);
+
+    let (server, url) = Program::server(&directory);
+    assert!(!registers(&url, "new.key"));
+    assert!(!frees("server.key", "bob"), "the server is running");
+    drop(server);
+
+    assert!(!frees("typo.key", "bob"));
+    assert!(!directory.join("typo.key").exists());
+    assert!(!frees("server.key", "typo"));
+    assert!(frees("server.key", "bob"));
+
+    let (server, url) = Program::server(&directory);
+    assert!(registers(&url, "new.key"));
+    drop(server);
+    std::fs::remove_dir_all(&directory).expect("the directory exists");
+}
+
 /// The network namespaces created by `networks.sh`.
 struct Networks(Child);
 

@@ -1,6 +1,7 @@
 //! Unit tests, using datagrams recorded from other implementations where available.
 
 mod peer;
+mod server;
 mod trees;
 mod wire;
 

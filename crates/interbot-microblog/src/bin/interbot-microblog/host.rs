@@ -128,7 +128,7 @@ impl Host {
                     }
                     self.handle_line(&line)?;
                 }
-                () = self.clock.sleep_until(Some(wake_at)) => {
+                () = self.clock.sleep_until(wake_at) => {
                     self.blog.handle_timeout(self.clock.now());
                 }
                 interrupted = &mut interrupt => return Ok(interrupted?),
@@ -318,7 +318,8 @@ impl Host {
                 );
                 return Err(failure(
                     message,
-                    "choose another name, or use the key file that it was registered with",
+                    "use the key file that it was registered with, choose another name, or ask the \
+                     server's operator to free the name",
                 ));
             }
             (BlogEvent::Post { peer, hash, post }, Some(timeline)) => {

@@ -2,6 +2,7 @@
 
 mod host;
 mod https;
+mod names_file;
 mod net;
 mod serve;
 mod storage;
@@ -31,13 +32,15 @@ fn failure(message: impl std::fmt::Display, hint: &str) -> Failure {
 #[command(version)]
 struct Options {
     /// The name to register with the server.
-    #[arg(long, value_parser = BlogName::new, required_unless_present = "serve")]
+    #[arg(long, value_parser = BlogName::new)]
+    #[arg(required_unless_present_any = ["serve", "free"])]
     name: Option<BlogName>,
-    /// The secret key file, created if missing. Posts are stored next to it, in FILE.records.
+    /// The secret key file, created if missing. Posts are stored next to it, in FILE.records. A
+    /// server stores the registered names in FILE.names.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
     /// The server's URL, such as https://blog.example.org:8443.
-    #[arg(long, value_name = "URL", required_unless_present = "serve")]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["serve", "free"])]
     server: Option<String>,
     /// The certificates to trust for the server. With --serve, the server's own certificate,
     /// created if missing; its key is in PEM.key.
@@ -73,14 +76,19 @@ struct Options {
     #[arg(long, value_name = "HOST:PORT")]
     #[arg(conflicts_with_all = ["name", "server", "post", "follow"])]
     serve: Option<String>,
+    /// Free a name of the stopped server that has this --key, so that any key can register it.
+    #[arg(long, value_name = "NAME", value_parser = BlogName::new)]
+    #[arg(conflicts_with_all = ["name", "server", "post", "follow", "serve", "json"])]
+    free: Option<BlogName>,
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    let result = match options.serve.clone() {
-        Some(address) => serve::run(&options, &address).await,
-        None => host::run(options).await,
+    let result = match (&options.serve, &options.free) {
+        (Some(address), _) => serve::run(&options, address).await,
+        (None, Some(name)) => serve::free(&options, name),
+        (None, None) => host::run(options).await,
     };
 
     match result {

@@ -25,12 +25,8 @@ impl Clock {
         }
     }
 
-    /// Sleeps until the deadline, or forever if it is `None`.
-    pub(crate) async fn sleep_until(&self, deadline: Option<Instant>) {
-        match deadline {
-            Some(deadline) => tokio::time::sleep(deadline.since(self.now().instant)).await,
-            None => std::future::pending().await,
-        }
+    pub(crate) async fn sleep_until(&self, deadline: Instant) {
+        tokio::time::sleep(deadline.since(self.now().instant)).await;
     }
 }
 

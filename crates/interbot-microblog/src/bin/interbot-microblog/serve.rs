@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::Write;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use interbot_microblog::Rendezvous;
+use interbot::Instant;
+use interbot_microblog::{BlogName, Rendezvous, RendezvousAction};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -24,6 +25,7 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::names_file::NamesFile;
 use crate::net::{Clock, Socket};
 use crate::{Failure, Options, failure, random, read_key};
 
@@ -50,7 +52,7 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
 
     let clock = Clock::start();
     let udp = socket.address()?;
-    let server = Rendezvous::new(read_key(&options.key)?, random()?, udp, clock.now().instant);
+    let (server, names) = load(&options.key, udp, clock.now().instant)?;
     let server = Arc::new(Mutex::new(server));
 
     let url = format!("https://{host}:{}", listener.local_addr()?.port());
@@ -65,24 +67,98 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
     writeln!(std::io::stdout(), "{line}")?;
 
     tokio::select! {
-        result = serve_datagrams(&socket, &server, clock) => result,
+        result = serve_datagrams(&socket, &server, names, clock) => result,
         result = serve_connections(&listener, &server, &tls, clock) => result,
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
     }
 }
 
-async fn serve_datagrams(socket: &Socket, server: &Shared, clock: Clock) -> Result<(), Failure> {
+/// Frees a name of a server that is not running.
+pub(crate) fn free(options: &Options, name: &BlogName) -> Result<(), Failure> {
+    let path = NamesFile::path_for(&options.key);
+    if !path.exists() {
+        let message = format!("{} does not exist", path.display());
+        return Err(failure(message, "pass the server's key file with --key"));
+    }
+
+    let (mut server, mut names) = load(&options.key, options.udp, Instant::ZERO)?;
+    if !server.free(Instant::ZERO, name) {
+        let hint = format!("the registered names are in {}", path.display());
+        return Err(failure(format!("{name} is not registered"), &hint));
+    }
+    store_names(&mut server, &mut names)?;
+
+    let line =
+        format!("The name {name} is free. It will belong to the next key that registers it.");
+    Ok(writeln!(std::io::stdout(), "{line}")?)
+}
+
+/// Creates the server from its key file and its stored names.
+fn load(
+    key_path: &Path,
+    udp: SocketAddr,
+    now: Instant,
+) -> Result<(Rendezvous, NamesFile), Failure> {
+    let key = read_key(key_path)?;
+    let mut names = NamesFile::open(key_path)?;
+    let mut server =
+        Rendezvous::new(key, random()?, udp, &names.read()?, now).map_err(|error| {
+            failure(
+                format!("{}: {error}", NamesFile::path_for(key_path).display()),
+                "correct the line, or delete it, which frees its name",
+            )
+        })?;
+
+    store_names(&mut server, &mut names)?;
+    Ok((server, names))
+}
+
+/// Performs the actions of a server that has not received any datagram.
+fn store_names(server: &mut Rendezvous, names: &mut NamesFile) -> Result<(), Failure> {
+    while let Some(action) = server.poll() {
+        match action {
+            RendezvousAction::AppendName(line) => names.append(&line)?,
+            RendezvousAction::ReplaceNames(text) => names.replace(&text)?,
+            RendezvousAction::Send { .. } => {}
+        }
+    }
+    Ok(())
+}
+
+async fn serve_datagrams(
+    socket: &Socket,
+    server: &Shared,
+    mut names: NamesFile,
+    clock: Clock,
+) -> Result<(), Failure> {
     let mut buffer = vec![0; 65_536];
     loop {
         let wake_at = lock(server).wake_at();
-        let replies = tokio::select! {
+        tokio::select! {
             received = socket.receive(&mut buffer) => {
                 let (length, from) = received?;
-                lock(server).handle_datagram(clock.now().instant, from, &buffer[..length])
+                lock(server).handle_datagram(clock.now().instant, from, &buffer[..length]);
             }
             () = clock.sleep_until(wake_at) => lock(server).handle_timeout(clock.now().instant),
-        };
-        for (to, bytes) in replies {
+        }
+
+        // The runtime has one thread. Storing before the next `await` therefore ensures that no
+        // response lists a name that a crash would lose.
+        let mut datagrams = Vec::new();
+        while let Some(action) = lock(server).poll() {
+            match action {
+                RendezvousAction::Send { to, bytes } => datagrams.push((to, bytes)),
+                RendezvousAction::AppendName(line) => names.append(&line)?,
+                RendezvousAction::ReplaceNames(text) => {
+                    // The old file still has every name, and the next rewrite may succeed.
+                    if let Err(error) = names.replace(&text) {
+                        writeln!(std::io::stderr(), "warning: {error}")?;
+                    }
+                }
+            }
+        }
+
+        for (to, bytes) in datagrams {
             socket.send(to, &bytes).await;
         }
     }
