@@ -17,7 +17,7 @@ use bytes::Bytes;
 use interbot::{Instant, Now, UnixMillis};
 use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
-    BlogRequest, Microblog,
+    BlogPublicKey, BlogRequest, Microblog,
 };
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -45,6 +45,7 @@ mod opcode {
 struct Harness {
     now: Now,
     blog: Microblog,
+    own_key: BlogPublicKey,
     peer: SocketAddr,
     /// The hash and content of each node in the simulated peer's Merkle tree. The last node is the
     /// root.
@@ -100,6 +101,10 @@ impl Harness {
         match request {
             BlogRequest::ServerKey => (404, Vec::new()),
             BlogRequest::UdpAddress => (200, address.into()),
+            BlogRequest::Peer(name) if name.as_str() == "gull" => {
+                let listing = format!(r#"{{"addresses":{address},"key":"{}"}}"#, self.own_key);
+                (200, listing.into())
+            }
             BlogRequest::Peer(_) => (200, format!(r#"{{"addresses":{address}}}"#).into()),
             _ => (204, Vec::new()),
         }
@@ -148,6 +153,7 @@ fuzz_target!(|input: &[u8]| {
         wall: UnixMillis(1_674_302_604_000),
     };
     let key = BlogKey::from_bytes(&[7; 32]).expect("valid secret key");
+    let own_key = key.public();
     let [own, peer] = ["gull", "tern"].map(|name| BlogName::new(name).expect("valid name"));
     let region = Region::new(ALLOCATOR);
     let mut blog = Microblog::new(BlogConfig::new(own), key, [8; 32], now);
@@ -156,6 +162,7 @@ fuzz_target!(|input: &[u8]| {
     let mut harness = Harness {
         now,
         blog,
+        own_key,
         peer,
         nodes: Vec::new(),
         requests: VecDeque::new(),

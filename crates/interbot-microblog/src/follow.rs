@@ -7,6 +7,7 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use bytes::Bytes;
 use interbot::Instant;
 use interbot::internal::util::backoff;
 use interbot::macros::{debug, warn};
@@ -36,11 +37,21 @@ pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long to wait for the host to report an HTTPS response.
 pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The first byte of a persisted item that holds a peer's listed key, or nothing if it has none.
+const KEY_TAG: u8 = 254;
+
+/// Returns the item that persists a peer's listed key.
+pub(super) fn key_item(key: Option<BlogPublicKey>) -> Bytes {
+    let bytes = key.iter().flat_map(BlogPublicKey::to_bytes);
+    [KEY_TAG].into_iter().chain(bytes).collect()
+}
 
 /// The session, the fetch progress and the congestion state for one followed peer.
 #[derive(Debug)]
 pub(super) struct FollowedPeer {
     key: Option<BlogPublicKey>,
+    /// Whether a lookup has ever succeeded. If so, a `key` of `None` means that the peer has none.
+    was_listed: bool,
     /// The followed peer's address in the currently open session, and when that session expires.
     session: Option<(SocketAddr, Instant)>,
     reader: TreeReader,
@@ -68,6 +79,7 @@ impl FollowedPeer {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             key: None,
+            was_listed: false,
             session: None,
             reader: TreeReader::default(),
             state: None,
@@ -81,7 +93,12 @@ impl FollowedPeer {
     }
 
     pub(super) fn restore(&mut self, item: &[u8]) {
-        self.reader.restore(item);
+        if let [KEY_TAG, key @ ..] = item {
+            self.key = key.try_into().ok().and_then(BlogPublicKey::from_bytes);
+            self.was_listed = true;
+        } else {
+            self.reader.restore(item);
+        }
     }
 
     /// Schedules an immediate poll of the followed peer for new posts, unless requests are in
@@ -154,9 +171,34 @@ impl Microblog {
             return self.schedule_poll(name, BlogPeerState::Unlisted);
         };
 
-        followed.key = listing.key;
+        self.adopt_key(name, listing.key);
         for address in listing.addresses {
             self.request_from_peer(name, address, RequestKind::Hello);
+        }
+    }
+
+    /// Adopts and persists the key that the server lists for a peer, and reports a change (MB-11).
+    fn adopt_key(&mut self, name: &BlogName, key: Option<BlogPublicKey>) {
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
+        let was_listed = followed.was_listed;
+        if was_listed && followed.key == key {
+            return;
+        }
+
+        followed.key = key;
+        followed.was_listed = true;
+        self.outbox.push_back(BlogAction::Persist {
+            peer: name.clone(),
+            item: key_item(key),
+        });
+
+        if was_listed {
+            self.notify(BlogEvent::KeyChanged {
+                peer: name.clone(),
+                key,
+            });
         }
     }
 

@@ -135,11 +135,12 @@ pub enum BlogAction {
     /// Send an HTTPS request to the server, and report the result with
     /// [`Microblog::handle_response`].
     Request(BlogRequest),
-    /// Append `item`, an opaque piece of `peer`'s Merkle tree of posts, to persistent storage
+    /// Append `item`, an opaque piece of `peer`'s Merkle tree or its key, to persistent storage
     /// before performing any later action.
     ///
     /// After a restart, pass this peer's own items to [`Microblog::restore`], and those of a
-    /// followed peer to [`Microblog::follow`]. [`BlogPost::decode`] reads the items that are posts.
+    /// followed peer to [`Microblog::follow`], in their original order. [`BlogPost::decode`] reads
+    /// the items that are posts.
     Persist {
         /// The peer under whose name the data is to be stored.
         peer: BlogName,
@@ -158,9 +159,10 @@ pub enum BlogEvent {
     /// Registration succeeded: the rendezvous server lists this peer, so other peers can find it.
     Registered,
     /// The rendezvous server refused this peer's name, usually because the name is registered with
-    /// another key. Registration is not retried.
+    /// another key. This can also follow [`Registered`](Self::Registered), if the server later
+    /// lists the name without this peer's key. Registration is not retried.
     RegistrationRefused {
-        /// The body of the server's response, truncated to 200 bytes.
+        /// A text for people: usually the body of the server's response, truncated to 200 bytes.
         reason: String,
     },
     /// The server is unreachable or sent an invalid response. Registration is retried with backoff.
@@ -175,6 +177,14 @@ pub enum BlogEvent {
         hash: BlogHash,
         /// The decoded post.
         post: BlogPost,
+    },
+    /// The server lists another key for a followed peer than at the previous lookup, which may have
+    /// been before a restart. The new key is adopted, so later posts may be from somebody else.
+    KeyChanged {
+        /// The followed peer.
+        peer: BlogName,
+        /// The new key, or `None` if the name now has none, and its posts are unauthenticated.
+        key: Option<BlogPublicKey>,
     },
     /// The state of a followed peer changed.
     PeerStateChanged {

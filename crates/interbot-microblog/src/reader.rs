@@ -26,7 +26,7 @@ const MAX_BUFFERED_BYTES: usize = 16 << 20;
 /// requested. It keeps the download busy while a lost reply stalls the traversal for seconds.
 const LOOK_AHEAD: usize = 1_024;
 /// The first byte of a persisted item that holds the hash of an already visited Merkle tree node.
-/// It distinguishes such items from persisted posts.
+/// It distinguishes such items from persisted posts and keys.
 const VISITED_TAG: u8 = 255;
 
 /// The fetch state of one Merkle tree node, from its request to the end of its subtree's traversal.

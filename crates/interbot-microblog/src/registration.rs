@@ -17,8 +17,8 @@ use crate::{BlogAction, BlogEvent, BlogPublicKey, BlogRequest, Microblog};
 /// Interval between keepalives to the rendezvous server. It is far shorter than the server's
 /// session timeout, so that NAT mappings stay open.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
-/// Number of keepalives between checks that the rendezvous server still lists this peer. The server
-/// forgets its peers when it restarts.
+/// Number of keepalives between checks that the rendezvous server still lists this peer. Some
+/// servers forget their peers when they restart.
 const KEEPALIVES_PER_CHECK: u32 = 12;
 /// Delay before checking that the rendezvous server lists this peer. The server lists a peer only
 /// after the peer has answered the server's own `Hello`.
@@ -205,20 +205,19 @@ impl Microblog {
                 BlogRequest::Register { .. },
                 Some((400 | 403 | 409, body)),
             ) => {
-                // MB-1: a refusal is final, because retrying with the same key cannot succeed.
-                server.stage = RegistrationStage::Refused;
-                let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON_LEN)])
-                    .trim()
-                    .into();
-                self.notify(BlogEvent::RegistrationRefused { reason });
+                let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON_LEN)]);
+                self.handle_refusal(reason.trim());
             }
             (
                 RegistrationStage::CheckListing | RegistrationStage::Listed,
                 BlogRequest::Peer(_),
                 Some((status @ (200 | 404), body)),
-            ) => {
-                self.handle_own_listing(status == 200 && read_peer(body).is_some());
-            }
+            ) => match read_peer(body).filter(|_| status == 200) {
+                Some(listing) if listing.key != Some(self.key.public()) => {
+                    self.handle_refusal("name is listed with another key");
+                }
+                listing => self.handle_own_listing(listing.is_some()),
+            },
             // Once listed, ignore a failed check. The next one may succeed.
             (RegistrationStage::Listed | RegistrationStage::Refused, ..) => {}
             (RegistrationStage::FetchKey, BlogRequest::ServerKey, _)
@@ -232,6 +231,14 @@ impl Microblog {
                 "dropping late response to an earlier registration stage"
             ),
         }
+    }
+
+    /// Ends registration for good, because retrying with the same key cannot succeed (MB-1).
+    fn handle_refusal(&mut self, reason: &str) {
+        self.server.stage = RegistrationStage::Refused;
+        self.notify(BlogEvent::RegistrationRefused {
+            reason: reason.into(),
+        });
     }
 
     /// Handles the result of asking the rendezvous server whether it lists an address for this

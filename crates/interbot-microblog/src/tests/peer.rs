@@ -3,6 +3,7 @@
 use interbot_testkit::vectors::changed;
 use serde_json::json;
 
+use super::super::follow::key_item;
 use super::super::requests::PendingRequest;
 use super::*;
 
@@ -13,6 +14,11 @@ const OUTSIDER: &str = "192.0.2.9:9";
 /// Creates the peer under test, which is named `gull`.
 fn gull() -> Microblog {
     Microblog::new(BlogConfig::new(name("gull")), key(7), [8; 32], at(0))
+}
+
+/// Returns the item that an earlier lookup of `tern` has persisted.
+fn tern_key() -> Bytes {
+    key_item(Some(key(9).public()))
 }
 
 fn drain(blog: &mut Microblog) -> Vec<BlogAction> {
@@ -133,7 +139,7 @@ fn registered() -> Microblog {
 /// peer, and the id of its pending request for `tern`'s Merkle root.
 fn reading() -> (Microblog, u32) {
     let mut blog = registered();
-    blog.follow(at(200), name("tern"), []);
+    blog.follow(at(200), name("tern"), [tern_key()]);
     let (_, id, _) = sent(&serve_requests(&mut blog, 200, server));
     blog.handle_datagram(at(210), address(TERN), &hello_reply(id, Some(&key(9))));
     let (to, id, bytes) = sent(&drain(&mut blog));
@@ -278,7 +284,10 @@ fn peer_handles_session_recorded_from_other_implementation() {
 
     // Following works without a registered name.
     blog.follow(at(0), name("jch"), []);
-    let hellos = serve_requests(&mut blog, 0, recorded);
+    let actions = serve_requests(&mut blog, 0, recorded);
+    let [BlogAction::Persist { .. }, hellos @ ..] = &actions[..] else {
+        panic!("{actions:?}")
+    };
     let [ipv4, ipv6] = ["81.194.27.155:8080", "[2001:660:3301:9200::51c2:1b9b]:8080"].map(address);
     let to: Vec<SocketAddr> = hellos.chunks(1).map(|hello| sent(hello).0).collect();
     assert_eq!(to, [ipv4, ipv6]);
@@ -449,7 +458,7 @@ fn unsolicited_replies_and_errors_get_no_response() {
 #[test]
 fn reply_requires_matching_address_id_and_signature() {
     let mut blog = registered();
-    blog.follow(at(200), name("tern"), []);
+    blog.follow(at(200), name("tern"), [tern_key()]);
     let (to, id, _) = sent(&serve_requests(&mut blog, 200, server));
     assert_eq!(to, address(TERN));
     let right = hello_reply(id, Some(&key(9)));
@@ -478,7 +487,7 @@ fn unsigned_replies_are_accepted_if_configured() {
     let mut config = BlogConfig::new(name("gull"));
     config.accepts_unsigned = true;
     let mut blog = Microblog::new(config, key(7), [8; 32], at(0));
-    blog.follow(at(0), name("tern"), []);
+    blog.follow(at(0), name("tern"), [tern_key()]);
     let (mut hellos, mut roots) = (0, 0);
     for action in serve_requests(&mut blog, 0, server) {
         let (to, id, _) = sent(core::slice::from_ref(&action));
@@ -622,7 +631,7 @@ fn missing_merkle_node_restarts_sync_immediately_only_after_progress() {
 #[test]
 fn unanswered_hello_triggers_nat_traversal() {
     let mut blog = registered();
-    blog.follow(at(200), name("tern"), []);
+    blog.follow(at(200), name("tern"), [tern_key()]);
     let first = serve_requests(&mut blog, 200, server);
     let hello = &first[0];
     let due = blog.wake_at();
@@ -653,7 +662,7 @@ fn unanswered_hello_triggers_nat_traversal() {
 #[test]
 fn signed_hole_punch_from_new_port_starts_handshake_with_that_port() {
     let mut blog = registered();
-    blog.follow(at(200), name("tern"), []);
+    blog.follow(at(200), name("tern"), [tern_key()]);
     serve_requests(&mut blog, 200, server);
     let port = |number: u16| SocketAddr::from(([192, 0, 2, 2], number));
     blog.handle_datagram(at(300), port(1), &hello_reply(0, Some(&key(8))));
@@ -890,4 +899,67 @@ fn hello_of_a_server_with_a_key_needs_its_signature() {
 
     assert_eq!(open_session(&mut blog, SERVER, "", Some(3)), REFUSED);
     assert_eq!(open_session(&mut blog, SERVER, "", Some(4)), SERVED);
+}
+
+/// Returns a response to a lookup, with `tern`'s address and this key.
+fn listing_with(key: Option<BlogPublicKey>) -> Option<(u16, Vec<u8>)> {
+    let key = key.map(|key| key.to_string());
+    let listing = json!({ "addresses": [{ "ip": "192.0.2.2", "port": 4000 }], "key": key });
+    Some((200, listing.to_string().into()))
+}
+
+#[test]
+fn own_name_listed_with_another_key_is_reported() {
+    for listed in [Some(key(3).public()), None] {
+        let mut blog = registered();
+        let mut events = Vec::new();
+        for now in (1..=12).map(|keepalive| 120 + keepalive * 25_000) {
+            blog.handle_timeout(at(now));
+            let mut actions = serve_requests(&mut blog, now, |_| listing_with(listed));
+            events.extend(actions.split_off(1));
+            let (to, id, _) = sent(&actions);
+            blog.handle_datagram(at(now), to, &hello_reply(id, None));
+        }
+
+        let reason = "name is listed with another key".into();
+        assert_eq!(events, notified(BlogEvent::RegistrationRefused { reason }));
+    }
+}
+
+#[test]
+fn changed_key_of_followed_peer_is_reported_once_even_after_restart() {
+    let [old, new] = [9, 3].map(|seed| Some(key(seed).public()));
+    for restarts in [false, true] {
+        let mut blog = registered();
+        let mut items = Vec::new();
+        let mut events = Vec::new();
+
+        for listed in [old, old, new, new, None, None, old] {
+            if restarts {
+                blog = registered();
+                blog.follow(at(200), name("tern"), items.clone());
+            } else {
+                blog.follow(at(200), name("tern"), []);
+            }
+
+            for action in serve_requests(&mut blog, 200, |_| listing_with(listed)) {
+                match action {
+                    BlogAction::Persist { item, .. } => items.push(item),
+                    BlogAction::Notify(event) => events.push(event),
+                    _ => {}
+                }
+            }
+
+            // The handshake fails, so the next poll needs another lookup.
+            blog.handle_request_expired(&name("tern"), RequestKind::Hello);
+            drain(&mut blog);
+        }
+
+        let changed = |key| BlogEvent::KeyChanged {
+            peer: name("tern"),
+            key,
+        };
+        assert_eq!(events, [new, None, old].map(changed));
+        assert_eq!(items, [old, new, None, old].map(key_item));
+    }
 }

@@ -336,6 +336,10 @@ impl Host {
                 });
                 event.to_string()
             }
+            (BlogEvent::KeyChanged { peer, key }, None) => {
+                let key = key.map(|key| key.to_string());
+                json!({ "event": "key_changed", "peer": peer.as_str(), "key": key }).to_string()
+            }
             (BlogEvent::Registered, None) => {
                 json!({ "event": "registered", "name": self.name.as_str() }).to_string()
             }
@@ -367,6 +371,14 @@ impl Host {
 fn describe(event: &BlogEvent) -> String {
     match event {
         BlogEvent::ServerUnreachable => "The server is not responding; retrying.".into(),
+        BlogEvent::KeyChanged { peer, key } => {
+            let peer = sanitize(peer.as_str());
+            let change = if key.is_some() { "another" } else { "no" };
+            format!(
+                "Warning: the server now lists {change} key for {peer}, so further posts may be \
+                 from somebody else. Check with {peer} by other means, or type /unfollow {peer}."
+            )
+        }
         BlogEvent::Peers(names) => {
             let names: Vec<String> = names.iter().map(|name| sanitize(name.as_str())).collect();
             format!("Peers on the server: {}", names.join(", "))
