@@ -297,6 +297,9 @@ impl Microblog {
         );
         server.enter(RegistrationStage::FetchKey, now + delay);
         server.failures += 1;
+        // The server may return at other addresses. A stale one would never time out, and so would
+        // prevent the next restart.
+        server.responsive.clear();
 
         if server.is_listed != Some(false) {
             server.is_listed = Some(false);

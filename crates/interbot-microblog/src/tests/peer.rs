@@ -963,3 +963,32 @@ fn changed_key_of_followed_peer_is_reported_once_even_after_restart() {
         assert_eq!(items, [old, new, None, old].map(key_item));
     }
 }
+
+#[test]
+fn registration_restarts_although_former_server_address_once_replied() {
+    // The server replies to `Hello`, and stops before the peer has checked its listing.
+    let mut blog = gull();
+    let (to, id, _) = sent(&serve_requests(&mut blog, 0, server));
+    blog.handle_datagram(at(20), to, &hello_reply(id, None));
+    blog.handle_timeout(at(120));
+    serve_requests(&mut blog, 120, |_| None);
+
+    // It returns twice, on other ports, and does not reply on the first of them.
+    for port in [2_001, 2_002] {
+        let addresses = json!([{ "ip": "192.0.2.1", "port": port }]).to_string();
+        let moved_server = |path: &str| match path {
+            "/udp-address" => Some((200, addresses.clone().into())),
+            _ => server(path),
+        };
+
+        loop {
+            let now = blog.wake_at().as_nanos().div_ceil(1_000_000);
+            assert!(now < 60_000, "no Hello was sent to port {port}");
+            blog.handle_timeout(at(now));
+            let actions = serve_requests(&mut blog, now, moved_server);
+            if !actions.is_empty() && sent(&actions).0.port() == port {
+                break;
+            }
+        }
+    }
+}
