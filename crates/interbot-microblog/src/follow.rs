@@ -394,9 +394,6 @@ impl Microblog {
             return;
         };
         followed.in_flight -= 1;
-        if let RequestKind::Datum(hash) = kind {
-            followed.reader.cancel(&hash);
-        }
 
         // A `Hello` to another address of the peer may still succeed.
         if kind != RequestKind::Hello || followed.in_flight == 0 {
@@ -415,11 +412,8 @@ impl Microblog {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        for pending in self.requests.cancel(&Destination::Peer(name.clone())) {
-            if let RequestKind::Datum(hash) = pending.kind {
-                followed.reader.cancel(&hash);
-            }
-        }
+        self.requests.cancel(&Destination::Peer(name.clone()));
+        followed.reader.cancel_all();
 
         followed.session = None;
         followed.in_flight = 0;

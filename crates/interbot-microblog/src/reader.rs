@@ -147,6 +147,12 @@ impl TreeReader {
         }
     }
 
+    /// Forgets all requests, so that their nodes can be requested again.
+    pub(super) fn cancel_all(&mut self) {
+        self.nodes
+            .retain(|_, node| !matches!(node, TreeNodeState::Requested));
+    }
+
     /// Advances to the next unvisited Merkle tree node, and returns it with the bytes to persist
     /// for it. Returns `Ok(None)` if the traversal is finished or is waiting for a node.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {

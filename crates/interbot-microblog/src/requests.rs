@@ -109,15 +109,17 @@ impl Requests {
         self.pending.remove(&id)
     }
 
-    /// Removes and returns all pending requests to `destination`.
-    pub(super) fn cancel(&mut self, destination: &Destination) -> Vec<PendingRequest> {
+    /// Removes all pending requests to `destination`.
+    pub(super) fn cancel(&mut self, destination: &Destination) {
         let ids: Vec<u32> = self
             .pending
             .iter()
             .filter(|(_, pending)| pending.destination == *destination)
             .map(|(id, _)| *id)
             .collect();
-        ids.into_iter().filter_map(|id| self.remove(id)).collect()
+        for id in ids {
+            self.remove(id);
+        }
     }
 
     /// Returns `true` if a `Hello` to this address is pending.

@@ -571,6 +571,31 @@ fn session_is_reopened_after_peer_restart() {
 }
 
 #[test]
+fn node_refused_by_restarted_peer_is_requested_again() {
+    let (mut blog, id) = reading();
+    let tern = address(TERN);
+    let hash = BlogHash::of(&numbered(1));
+    let root = |id| BlogMessage::Root(hash).encode(id, Some(&key(9)));
+    blog.handle_datagram(at(220), tern, &root(id));
+    let (_, id, _) = sent(&drain(&mut blog)[1..]);
+
+    let error = BlogMessage::Error(b"send Hello first").encode(id, None);
+    blog.handle_datagram(at(230), tern, &error);
+    assert_eq!(drain(&mut blog), state(BlogPeerState::Unreachable));
+
+    blog.handle_timeout(at(4_000));
+    let (_, id, _) = sent(&serve_requests(&mut blog, 4_000, server));
+    blog.handle_datagram(at(4_010), tern, &hello_reply(id, Some(&key(9))));
+    let (_, id, _) = sent(&drain(&mut blog));
+    blog.handle_datagram(at(4_020), tern, &root(id));
+    let (_, _, bytes) = sent(&drain(&mut blog)[1..]);
+    assert_eq!(
+        BlogDatagram::decode(&bytes).unwrap().message,
+        BlogMessage::GetDatum(hash)
+    );
+}
+
+#[test]
 fn missing_merkle_node_restarts_sync_immediately_only_after_progress() {
     let (mut blog, id) = reading();
     let tern = address(TERN);
