@@ -5,8 +5,10 @@
 //! supports version 1, which Duniter 1.8 uses, and, experimentally, the draft version 2. The
 //! [specification](spec) defines the rules that comments cite as WS-1 to WS-39.
 //!
-//! The state machine stores no blocks. To remember peers across restarts, save
-//! [`Ws2p::stored_peers`], and restore each with [`Ws2p::add_stored_peer`].
+//! The state machine stores no blocks. A host without a chain of its own adds a [`Follower`], which
+//! downloads, stores and relays them. To remember peers across restarts, call
+//! [`Ws2p::request_peers`] on each new link, save [`Ws2p::stored_peers`], and restore each with
+//! [`Ws2p::add_stored_peer`].
 //!
 //! # Responsibilities of the host
 //!
@@ -15,7 +17,7 @@
 //! - After each call, execute the actions from [`Ws2p::poll`], and call [`Ws2p::handle_timeout`] at
 //!   [`Ws2p::wake_at`].
 //! - Report stored blocks with [`Ws2p::add_block`] and the tip with [`Ws2p::set_current`]. Fetch
-//!   the block of each [`Ws2pEvent::UnknownBlock`].
+//!   the block of each [`Ws2pEvent::UnknownBlock`]. A [`Follower`] does this and the next item.
 //! - Check each [`Ws2pEvent::Document`] against the rules of the currency, and call
 //!   [`Ws2p::publish`] or [`Ws2p::reject_document`].
 //! - Optionally supply the currency's members with [`Ws2p::set_members`].
@@ -98,6 +100,7 @@ mod block;
 mod document;
 mod endpoint;
 mod expiring_map;
+mod follower;
 mod frame;
 mod handshake;
 mod head;
@@ -129,6 +132,7 @@ pub use crate::access::{LinkPolicy, RejectReason};
 pub use crate::document::{Document, DocumentError, DocumentKind};
 pub use crate::endpoint::{Endpoint, Reachability};
 use crate::expiring_map::ExpiringMap;
+pub use crate::follower::{Follower, FollowerEvent, Obstacle};
 pub use crate::frame::ProtocolError;
 use crate::handshake::SigningContext;
 pub use crate::head::{HeadLine, HeadValidation, SignedHead};

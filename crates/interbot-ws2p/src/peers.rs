@@ -17,7 +17,7 @@ use crate::endpoint::Endpoint;
 use crate::links::{LinkMode, LinkState};
 use crate::text::{Blockstamp, PubKey, Ws2pId};
 use crate::v2::PeerCard;
-use crate::{DisconnectReason, Ws2p, Ws2pTimer};
+use crate::{DisconnectReason, Query, Ws2p, Ws2pTimer};
 
 /// Interval between periodic rounds of dialling known peers, as in Duniter.
 pub(super) const DIAL_ROUND_INTERVAL: Duration = Duration::from_secs(600);
@@ -173,6 +173,20 @@ impl KnownPeers {
 }
 
 impl Ws2p {
+    /// Asks a peer for its peer document and, on an outbound link, for all that it knows (WS-39).
+    /// The node stores and dials them.
+    ///
+    /// A version 1 peer otherwise sends them only when they change. Has no effect on a version 2
+    /// link, or on one that is not established.
+    pub fn request_peers(&mut self, now: Instant, link: LinkId) {
+        self.send_request(now, link, Query::PeerDocument);
+
+        // A long list is expensive to verify, so it is not requested of everybody who connects.
+        if self.links.get(&link).is_some_and(LinkState::is_dialled) {
+            self.send_request(now, link, Query::KnownPeers);
+        }
+    }
+
     /// Returns the known peers, for [`add_stored_peer`](Self::add_stored_peer) after a restart.
     ///
     /// Each is one line of JSON of at most [`MAX_PEER_DOCUMENT_LEN`] bytes: a peer document that

@@ -3,41 +3,36 @@
 //!
 //! See the package's README for usage.
 
-mod chain;
 mod config;
 mod dialler;
-mod follower;
 mod listener;
 mod options;
 mod peer_file;
-mod pool;
 mod report;
 mod sockets;
-mod trust;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{Document, PeerCard, PubKey, Query, Ws2p, Ws2pAction, Ws2pEvent};
+use interbot_ws2p::{
+    Document, Follower, FollowerEvent, PeerCard, PubKey, Ws2p, Ws2pAction, Ws2pEvent,
+};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::dialler::{Dialler, parse_url};
-use crate::follower::Follower;
 use crate::options::Options;
 use crate::peer_file::{PeerFile, SAVE_INTERVAL};
 use crate::report::Reporter;
 use crate::sockets::{Clock, Input, Writer};
-use crate::trust::Trust;
 
 /// Capacity of the input queue. When it is full, the socket tasks wait.
 const INPUT_QUEUE_CAPACITY: usize = 256;
@@ -93,7 +88,7 @@ async fn run(options: Options) -> Result<(), Error> {
             clock.now(),
         ),
         reporter,
-        follower: Follower::new(Trust::new(members.clone())),
+        follower: Follower::new(clock.now()),
         writers: HashMap::new(),
         configured: configured().map(|url| (url.clone(), None)).collect(),
         dialled: HashMap::new(),
@@ -107,11 +102,11 @@ async fn run(options: Options) -> Result<(), Error> {
         .load_blocks(clock.now(), &mut host.node, blocks);
     host.node.set_members(clock.now(), members);
     for url in &options.dial {
-        host.node.dial(clock.now(), url);
+        host.follower.add_source(clock.now(), &mut host.node, url);
     }
     for url in &options.dial_v2 {
         host.follower
-            .fetch_from(clock.now(), &mut host.node, url.clone());
+            .add_source_v2(clock.now(), &mut host.node, url);
     }
 
     if let Some(path) = &options.peers {
@@ -132,14 +127,15 @@ async fn run(options: Options) -> Result<(), Error> {
 
     let mut save = tokio::time::interval(SAVE_INTERVAL);
     save.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut refresh = tokio::time::interval(Duration::from_secs(600));
     // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
             Some(input) = queue.recv() => host.handle_input(input),
             () = clock.sleep_until(host.node.wake_at()) => host.node.handle_timeout(clock.now()),
-            _ = refresh.tick() => host.follower.request_tips(clock.now(), &mut host.node),
+            () = clock.sleep_until(host.follower.wake_at()) => {
+                host.follower.handle_timeout(clock.now(), &mut host.node);
+            }
             _ = save.tick(), if host.peer_file.is_some() => host.save_peers(),
             _ = &mut interrupt => break,
         }
@@ -237,14 +233,13 @@ impl Host {
         }
     }
 
-    /// Executes all pending actions of the state machine.
+    /// Executes all pending actions of the state machine, and prints the follower's events.
     fn drain(&mut self) {
         while let Some(action) = self.node.poll() {
             match action {
                 Ws2pAction::Dial { link, url } => {
                     if self.configured.contains_key(&url) {
                         self.dialled.insert(link, url.clone());
-                        self.follower.trust.add_link(link);
                     }
                     self.writers.insert(
                         link,
@@ -272,10 +267,18 @@ impl Host {
                         link,
                         &request,
                         query,
-                        &self.follower.chain,
+                        self.follower.store(),
                     );
                 }
                 Ws2pAction::Notify(event) => self.handle_event(event),
+            }
+        }
+
+        while let Some(event) = self.follower.poll() {
+            match event {
+                FollowerEvent::Accepted(document) => self.reporter.document(&document),
+                FollowerEvent::Obstructed { key, obstacle } => report::obstacle(&key, obstacle),
+                _ => {}
             }
         }
     }
@@ -311,18 +314,6 @@ impl Host {
         }
     }
 
-    /// Asks a version 1 peer for peer documents, which it otherwise sends only when they change.
-    /// The state machine stores those in the responses.
-    fn request_peers(&mut self, link: LinkId, is_dialled: bool) {
-        let now = self.clock.now();
-        self.node.send_request(now, link, Query::PeerDocument);
-
-        // A long list is expensive to verify, so it is not requested of everybody who connects.
-        if is_dialled {
-            self.node.send_request(now, link, Query::KnownPeers);
-        }
-    }
-
     fn handle_event(&mut self, event: Ws2pEvent) {
         match &event {
             Ws2pEvent::Connected {
@@ -332,7 +323,7 @@ impl Host {
             } => {
                 self.reporter.connected(key, *is_dialled);
                 if self.peer_file.is_some() {
-                    self.request_peers(*link, *is_dialled);
+                    self.node.request_peers(self.clock.now(), *link);
                 }
             }
             Ws2pEvent::Disconnected {
@@ -357,10 +348,6 @@ impl Host {
         }
 
         let now = self.clock.now();
-        let reporter = &mut self.reporter;
-        self.follower
-            .handle_event(now, &mut self.node, event, |document| {
-                reporter.document(document)
-            });
+        self.follower.handle_event(now, &mut self.node, event);
     }
 }

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use interbot_ws2p::{
-    DisconnectReason, Document, DocumentKind, KoReason, PubKey, RejectReason, SignedHead,
+    DisconnectReason, Document, DocumentKind, KoReason, Obstacle, PubKey, RejectReason, SignedHead,
 };
 use serde_json::{Value, json};
 
@@ -94,6 +94,19 @@ impl Reporter {
 /// Replaces control characters, so that peers cannot inject terminal escape sequences.
 pub(crate) fn sanitise(text: &str) -> String {
     text.replace(char::is_control, " ")
+}
+
+/// Warns that the chain of the peer `key` cannot be used, and says what to do.
+pub(crate) fn obstacle(key: &PubKey, obstacle: Obstacle) {
+    let advice = match obstacle {
+        Obstacle::Missing(_) => "; dial a peer that does, or restart without --blocks",
+        Obstacle::Untrusted(_) => {
+            "; name the members with --members, or trust the peer with --dial"
+        }
+        _ => "",
+    };
+    let key = key.to_string();
+    eprintln!("warning: cannot get the chain from {key:.8}: {obstacle}{advice}");
 }
 
 /// Describes why a dialled link was closed before its handshake was complete.

@@ -3,16 +3,29 @@
 //! Each peer is asked for its tip, and missing blocks are downloaded from the peer that is furthest
 //! ahead. A peer may store only its latest blocks (WS-38).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod chain;
+mod pool;
+mod trust;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
 
 use interbot::{Instant, LinkId};
-use interbot_ws2p::{
-    Blockstamp, Document, DocumentKind, Query, QueryId, Response, Ws2p, Ws2pEvent,
+
+use self::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
+use self::trust::Trust;
+use crate::{
+    BlockSource, Blockstamp, Document, DocumentKind, PubKey, Query, QueryId, Response, Ws2p,
+    Ws2pEvent,
 };
 
-use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
-use crate::trust::Trust;
-
+/// How often each peer is asked for its tip.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Number of blockchain blocks to download per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
 /// How many blocks before the local blockchain tip a download restarts when the peer is on another
@@ -57,42 +70,93 @@ impl Search {
 }
 
 /// The reason why a peer that is ahead cannot extend the local chain.
-#[derive(Debug, thiserror::Error)]
-enum Obstacle {
-    #[error(
-        "it does not store block {0}, which this node needs; dial a peer that does, or restart \
-         without --blocks"
-    )]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The peer does not store the block with this number, and the chain must have no gap.
+    #[error("it does not store block {0}, which this node needs")]
     Missing(u64),
+    /// A request for blocks failed or timed out.
     #[error("it sent no valid response to a request for blocks")]
     NoValidResponse,
-    #[error(
-        "block {0} is not signed by a known member; name the members with --members, or trust the \
-         peer with --dial"
-    )]
+    /// The block with this number was not issued by a member, and did not come from a source.
+    #[error("block {0} is not signed by a known member")]
     Untrusted(u64),
+    /// The block with this number does not match its inner hash.
     #[error("the content of its block {0} does not match the signed hash")]
     Altered(u64),
+    /// The peer has none of the last 100 blocks of the local chain.
     #[error("it is on another branch, and no recent block is common to both")]
     OtherBranch,
 }
 
+/// An event of a [`Follower`]. None requires an action of the host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FollowerEvent {
+    /// A peer's document was accepted. If it is a block, it may belong to a fork.
+    Accepted(Box<Document>),
+    /// A peer that is ahead cannot extend the local chain. The follower keeps trying, but reports
+    /// this again only on a new link, or after the peer has delivered a block.
+    Obstructed {
+        /// The peer's key.
+        key: PubKey,
+        /// Why its blocks cannot be used.
+        obstacle: Obstacle,
+    },
+}
+
 /// A peer from which the blockchain is being downloaded with WS2P version 2.
-struct SyncSource {
+struct SyncLink {
     url: String,
     /// The runs of up to 250 blocks that are still to be downloaded, each identified by its last
     /// block.
     remaining: VecDeque<Blockstamp>,
 }
 
-/// Downloads blocks from peers, and relays new blocks and documents.
-pub(crate) struct Follower {
-    pub(crate) chain: Chain,
-    pub(crate) trust: Trust,
+/// Follows the chain of a [`Ws2p`] node's peers, and relays their blocks and other documents.
+///
+/// It is for hosts that do not apply the rules of the currency. It therefore accepts a block only
+/// from a *source*, which is an address that the host [names](Self::add_source), or if the issuer
+/// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
+/// memory, and as many pending identities, certifications and memberships each.
+///
+/// Pass the same node to every call. Afterwards, drain [`Ws2p::poll`] and then [`Self::poll`].
+///
+/// # Examples
+///
+/// ```
+/// use interbot::Instant;
+/// use interbot_ws2p::{Follower, Ws2p, Ws2pAction};
+///
+/// /// Runs after each input to `node`, and at the time that it last returned.
+/// fn drive(now: Instant, node: &mut Ws2p, follower: &mut Follower) -> Instant {
+///     node.handle_timeout(now);
+///     follower.handle_timeout(now, node);
+///
+///     while let Some(action) = node.poll() {
+///         match action {
+///             Ws2pAction::Notify(event) => follower.handle_event(now, node, event),
+///             Ws2pAction::HandleRequest { link, request, query, .. } => {
+///                 node.reply_from_store(now, link, &request, query, follower.store());
+///             }
+///             _ => { /* Dial, send or close. */ }
+///         }
+///     }
+///     while let Some(event) = follower.poll() {
+///         println!("{event:?}");
+///     }
+///
+///     node.wake_at().min(follower.wake_at())
+/// }
+/// ```
+pub struct Follower {
+    chain: Chain,
+    trust: Trust,
     /// The blockchain tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
     requests: BTreeMap<QueryId, Purpose>,
-    sources: BTreeMap<LinkId, SyncSource>,
+    syncs: BTreeMap<LinkId, SyncLink>,
     /// Orphan blocks: for each peer, the latest block from it whose parent is not in the local
     /// blockchain.
     orphans: BTreeMap<LinkId, Document>,
@@ -101,24 +165,33 @@ pub(crate) struct Follower {
     has_caught_up: bool,
     /// The links whose obstacle was reported, and which have delivered no block since.
     obstructed: BTreeSet<LinkId>,
+    next_refresh: Instant,
+    events: VecDeque<FollowerEvent>,
 }
 
 impl Follower {
-    pub(crate) fn new(trust: Trust) -> Self {
+    /// Creates a follower with an empty chain and no sources.
+    #[must_use]
+    pub fn new(now: Instant) -> Self {
         Self {
             chain: Chain::default(),
-            trust,
+            trust: Trust::default(),
             peer_tips: BTreeMap::new(),
             requests: BTreeMap::new(),
-            sources: BTreeMap::new(),
+            syncs: BTreeMap::new(),
             orphans: BTreeMap::new(),
             has_caught_up: false,
             obstructed: BTreeSet::new(),
+            next_refresh: now + REFRESH_INTERVAL,
+            events: VecDeque::new(),
         }
     }
 
-    /// Initialises the local blockchain with `blocks`.
-    pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
+    /// Starts or extends the chain with consecutive blocks that the host trusts, oldest first.
+    ///
+    /// The first block that does not fit is ignored, with all after it. [`tip`](Self::tip) shows
+    /// the result.
+    pub fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
             for block in &blocks {
                 node.add_block(now, block.stamp());
@@ -127,31 +200,62 @@ impl Follower {
         }
     }
 
-    /// Starts downloading the blockchain from `url` with WS2P version 2. Once the download's link
-    /// closes, the node stays connected to that address as an ordinary peer, redialling as needed.
-    pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
-        if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
-            self.sources.insert(
+    /// Maintains a version 1 link to `url`, and trusts the blocks that arrive on it.
+    pub fn add_source(&mut self, now: Instant, node: &mut Ws2p, url: &str) {
+        self.trust.add_source(url);
+        node.dial(now, url);
+    }
+
+    /// Like [`add_source`](Self::add_source), but with version 2, and first downloads the chain on
+    /// a sync link. Dials nothing if [`Ws2pConfig::v2`](crate::Ws2pConfig::v2) is `None`.
+    pub fn add_source_v2(&mut self, now: Instant, node: &mut Ws2p, url: &str) {
+        self.trust.add_source(url);
+        if let Some(link) = node.dial_v2_for_sync(now, url, None) {
+            self.syncs.insert(
                 link,
-                SyncSource {
-                    url,
+                SyncLink {
+                    url: url.into(),
                     remaining: VecDeque::new(),
                 },
             );
         }
     }
 
-    /// Handles an event from the WS2P state machine, and calls `report` for each new Duniter
-    /// document, such as a block.
-    pub(crate) fn handle_event(
-        &mut self,
-        now: Instant,
-        node: &mut Ws2p,
-        event: Ws2pEvent,
-        mut report: impl FnMut(&Document),
-    ) {
+    /// Returns the last block of the chain, or `None` if that is empty.
+    #[must_use]
+    pub fn tip(&self) -> Option<Blockstamp> {
+        self.chain.newest()
+    }
+
+    /// Returns the stored blocks and pending identities, for [`Ws2p::reply_from_store`].
+    #[must_use]
+    pub fn store(&self) -> &impl BlockSource {
+        &self.chain
+    }
+
+    /// Returns the next event, or `None` if there is none.
+    pub fn poll(&mut self) -> Option<FollowerEvent> {
+        self.events.pop_front()
+    }
+
+    /// Returns when the host must next call [`handle_timeout`](Self::handle_timeout).
+    #[must_use]
+    pub const fn wake_at(&self) -> Instant {
+        self.next_refresh
+    }
+
+    /// Asks the peers for their tips if that is due. Early and repeated calls are harmless.
+    pub fn handle_timeout(&mut self, now: Instant, node: &mut Ws2p) {
+        if now >= self.next_refresh {
+            self.next_refresh = now + REFRESH_INTERVAL;
+            self.request_tips(now, node);
+        }
+    }
+
+    /// Handles an event of `node`. The host must pass all of them, in order.
+    pub fn handle_event(&mut self, now: Instant, node: &mut Ws2p, event: Ws2pEvent) {
         match event {
-            Ws2pEvent::Connected { link, .. } if self.sources.contains_key(&link) => {}
+            Ws2pEvent::Connected { link, .. } if self.syncs.contains_key(&link) => {}
             Ws2pEvent::Connected { link, .. } => {
                 self.request(now, node, link, Query::Current, Purpose::Tip)
             }
@@ -161,29 +265,28 @@ impl Follower {
                 let is_wanted = |end: &Blockstamp| {
                     end.number >= oldest && newest.is_none_or(|newest| end.number > newest)
                 };
-                if let Some(source) = self.sources.get_mut(&link) {
+                if let Some(source) = self.syncs.get_mut(&link) {
                     source.remaining = target.chunks().filter(is_wanted).collect();
                 }
                 self.fetch_chunk(now, node, link);
             }
             Ws2pEvent::Disconnected { link, .. } => {
-                if let Some(source) = self.sources.remove(&link) {
+                if let Some(source) = self.syncs.remove(&link) {
                     node.dial_v2(now, &source.url);
                 }
-                self.trust.remove_link(link);
                 self.obstructed.remove(&link);
                 self.peer_tips.remove(&link);
-                self.relay_orphans(now, node, &mut report);
+                self.relay_orphans(now, node);
             }
 
             // The block will arrive with the chunks.
-            Ws2pEvent::UnknownBlock { link, .. } if self.sources.contains_key(&link) => {}
+            Ws2pEvent::UnknownBlock { link, .. } if self.syncs.contains_key(&link) => {}
             Ws2pEvent::UnknownBlock { link, stamp } => {
                 self.handle_peer_block(now, node, link, stamp)
             }
             Ws2pEvent::Document { link, document } if document.kind() == DocumentKind::Block => {
-                if self.trust.accepts(link, &document) {
-                    self.handle_block(now, node, link, document, &mut report);
+                if self.trust.accepts(node, link, &document) {
+                    self.handle_block(now, node, link, document);
                 } else {
                     // This also lets a trusted peer push the same block afterwards.
                     node.reject_document(now, link, &document);
@@ -192,7 +295,7 @@ impl Follower {
             Ws2pEvent::Document { document, .. } => {
                 let is_new = self.chain.pool.insert(&document);
                 if is_new {
-                    report(&document);
+                    self.report(&document);
                     node.publish(now, &document);
                 }
             }
@@ -203,7 +306,7 @@ impl Follower {
                 response,
             } => {
                 if let Some(purpose) = self.requests.remove(&query) {
-                    self.handle_response(now, node, link, purpose, response, &mut report);
+                    self.handle_response(now, node, link, purpose, response);
                 }
             }
             _ => {}
@@ -217,7 +320,6 @@ impl Follower {
         link: LinkId,
         purpose: Purpose,
         response: Response,
-        report: &mut impl FnMut(&Document),
     ) {
         match (purpose, response) {
             (Purpose::Tip, Response::Block(Some(block))) => {
@@ -228,9 +330,9 @@ impl Follower {
             }
 
             (Purpose::SyncChunk, Response::Documents(blocks)) => {
-                if let ExtendOutcome::Extended(blocks) = self.extend(link, blocks) {
+                if let ExtendOutcome::Extended(blocks) = self.extend(node, link, blocks) {
                     for block in blocks {
-                        report(&block);
+                        self.report(&block);
                         node.add_block(now, block.stamp());
                     }
                 }
@@ -240,17 +342,17 @@ impl Follower {
             (Purpose::SyncChunk, _) => node.close(now, link),
 
             (Purpose::ForkBlock, Response::Block(Some(block)))
-                if self.trust.accepts(link, &block) =>
+                if self.trust.accepts(node, link, &block) =>
             {
-                self.handle_block(now, node, link, block, report)
+                self.handle_block(now, node, link, block)
             }
             (Purpose::Chunk(download), response) => {
-                self.handle_chunk(now, node, link, download, response, report);
-                self.resume(now, node, report);
+                self.handle_chunk(now, node, link, download, response);
+                self.resume(now, node);
             }
             (Purpose::Probe(search), response) => {
                 self.handle_probe(now, node, link, search, response);
-                self.resume(now, node, report);
+                self.resume(now, node);
             }
             _ => {}
         }
@@ -258,11 +360,11 @@ impl Follower {
 
     /// Requests the blockchain tip of every peer, except on links that were opened for a bulk
     /// download.
-    pub(crate) fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
+    fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
         let links: Vec<LinkId> = node
             .connected()
             .map(|(link, ..)| link)
-            .filter(|link| !self.sources.contains_key(link))
+            .filter(|link| !self.syncs.contains_key(link))
             .collect();
         for link in links {
             self.request(now, node, link, Query::Current, Purpose::Tip);
@@ -285,7 +387,7 @@ impl Follower {
     /// Requests the next run of blocks on a blockchain download (sync) link, or closes the link if
     /// none is left.
     fn fetch_chunk(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
-        let next = self.sources.get_mut(&link).and_then(|source| {
+        let next = self.syncs.get_mut(&link).and_then(|source| {
             // Other peers may have delivered some chunks in the meantime.
             source.remaining.retain(|last| !self.chain.contains(last));
             source.remaining.pop_front()
@@ -420,30 +522,35 @@ impl Follower {
         self.search(now, node, link, search);
     }
 
-    /// Stops downloading from a peer until its tip is next learnt, and tells the operator why.
+    /// Stops downloading from a peer until its tip is next learnt, and reports why.
     fn give_up(&mut self, node: &Ws2p, link: LinkId, obstacle: Obstacle) {
         self.peer_tips.remove(&link);
         if let Some((_, key, _)) = node.connected().find(|(other, ..)| *other == link)
             && self.obstructed.insert(link)
         {
-            let key = key.to_string();
-            eprintln!("warning: cannot get the chain from {key:.8}: {obstacle}");
+            self.events
+                .push_back(FollowerEvent::Obstructed { key, obstacle });
         }
     }
 
+    fn report(&mut self, document: &Document) {
+        let document = Box::new(document.clone());
+        self.events.push_back(FollowerEvent::Accepted(document));
+    }
+
     /// Continues the download after a response or, if it has ended, announces its result.
-    fn resume(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
+    fn resume(&mut self, now: Instant, node: &mut Ws2p) {
         self.fetch(now, node, false);
-        self.relay_orphans(now, node, report);
+        self.relay_orphans(now, node);
         self.announce_tip(now, node);
     }
 
     /// Adds the blocks that were downloaded on `link`, up to the first new one that is not trusted.
-    fn extend(&mut self, link: LinkId, blocks: Vec<Document>) -> ExtendOutcome {
+    fn extend(&mut self, node: &Ws2p, link: LinkId, blocks: Vec<Document>) -> ExtendOutcome {
         let trusted = blocks
             .into_iter()
             .skip_while(|block| self.chain.contains(&block.stamp()))
-            .take_while(|block| self.trust.accepts(link, block))
+            .take_while(|block| self.trust.accepts(node, link, block))
             .collect();
         self.chain.extend(trusted)
     }
@@ -457,7 +564,6 @@ impl Follower {
         link: LinkId,
         mut download: Download,
         response: Response,
-        report: &mut impl FnMut(&Document),
     ) {
         let Some(blocks) = into_blocks(response) else {
             return self.give_up(node, link, Obstacle::NoValidResponse);
@@ -479,17 +585,17 @@ impl Follower {
             if self.chain.requires_verified_content() && !first_new.is_content_verified() {
                 return self.give_up(node, link, Obstacle::Altered(number));
             }
-            if !self.trust.accepts(link, first_new) {
+            if !self.trust.accepts(node, link, first_new) {
                 return self.give_up(node, link, Obstacle::Untrusted(number));
             }
         }
 
-        match self.extend(link, blocks) {
+        match self.extend(node, link, blocks) {
             ExtendOutcome::Extended(blocks) => {
                 self.obstructed.remove(&link);
                 let should_relay = self.has_caught_up && (blocks.len() as u64) < BLOCKS_PER_REQUEST;
                 for block in blocks {
-                    report(&block);
+                    self.report(&block);
                     node.add_block(now, block.stamp());
                     if should_relay {
                         node.publish(now, &block);
@@ -507,14 +613,7 @@ impl Follower {
     }
 
     /// Handles a single block, which may extend the chain or belong to a fork.
-    fn handle_block(
-        &mut self,
-        now: Instant,
-        node: &mut Ws2p,
-        link: LinkId,
-        block: Document,
-        report: &mut impl FnMut(&Document),
-    ) {
+    fn handle_block(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, block: Document) {
         if self.chain.requires_verified_content() && !block.is_content_verified() {
             return node.reject_document(now, link, &block);
         }
@@ -538,10 +637,10 @@ impl Follower {
                     self.handle_peer_block(now, node, link, block.stamp());
                 }
                 self.orphans.insert(link, block);
-                self.relay_orphans(now, node, report);
+                self.relay_orphans(now, node);
             }
             ExtendOutcome::Extended(_) | ExtendOutcome::ShortFork => {
-                report(&block);
+                self.report(&block);
                 node.publish(now, &block);
                 node.add_block(now, block.stamp());
                 self.announce_tip(now, node);
@@ -552,8 +651,8 @@ impl Follower {
     /// Relays orphan blocks (whose parent is unknown) to peers once this node has stopped fetching
     /// their ancestors, because the peers may be able to attach them. If the local blockchain is
     /// empty, the first orphan becomes its first block.
-    fn relay_orphans(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
-        for (link, block) in std::mem::take(&mut self.orphans) {
+    fn relay_orphans(&mut self, now: Instant, node: &mut Ws2p) {
+        for (link, block) in core::mem::take(&mut self.orphans) {
             if self.peer_tips.contains_key(&link) {
                 self.orphans.insert(link, block);
                 continue;
@@ -561,7 +660,7 @@ impl Follower {
 
             node.publish(now, &block);
             if !self.chain.contains(&block.stamp()) {
-                report(&block);
+                self.report(&block);
                 node.add_block(now, block.stamp());
             }
             if self.chain.newest().is_none() {
@@ -578,6 +677,14 @@ impl Follower {
             self.has_caught_up = true;
             node.set_current(now, newest);
         }
+    }
+}
+
+impl fmt::Debug for Follower {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Follower")
+            .field("tip", &self.tip())
+            .finish_non_exhaustive()
     }
 }
 

@@ -1,10 +1,13 @@
 //! The pool of identities that are waiting to join Duniter's web of trust, with their
 //! certifications and membership requests.
 
-use std::collections::VecDeque;
+use alloc::collections::VecDeque;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
-use interbot_ws2p::{Document, DocumentKind};
 use serde_json::{Value, json};
+
+use crate::{Document, DocumentKind};
 
 /// Maximum number of pending web-of-trust documents kept of each type (identities, certifications
 /// and membership requests). The oldest is evicted first.
@@ -15,7 +18,7 @@ const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 type Documents = VecDeque<([u8; 32], Value)>;
 
 #[derive(Default)]
-pub(crate) struct Pool {
+pub(super) struct Pool {
     identities: Documents,
     certifications: Documents,
     memberships: Documents,
@@ -25,7 +28,7 @@ impl Pool {
     /// Adds a pending web-of-trust document (an identity, certification or membership request) to
     /// the pool, and ignores other types. Returns `false` only if the document was already in the
     /// pool.
-    pub(crate) fn insert(&mut self, document: &Document) -> bool {
+    pub(super) fn insert(&mut self, document: &Document) -> bool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
         // Duniter accepts several names for each field.
         let any = |names: &[&str]| {
@@ -96,7 +99,7 @@ impl Pool {
 
     /// Returns the JSON response that lists the pending web-of-trust identities with at least
     /// `min_cert` certifications.
-    pub(crate) fn to_json(&self, min_cert: u64) -> String {
+    pub(super) fn to_json(&self, min_cert: u64) -> String {
         let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
             documents
                 .iter()

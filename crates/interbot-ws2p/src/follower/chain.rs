@@ -2,29 +2,30 @@
 //!
 //! It checks that the blocks form a hash chain, but applies no rule of the currency.
 
-use std::collections::BTreeMap;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
 
-use interbot_ws2p::{BlockSource, Blockstamp, Document};
-
-use crate::pool::Pool;
+use super::pool::Pool;
+use crate::{BlockSource, Blockstamp, Document};
 
 /// Number of recent blockchain blocks kept in memory. Duniter's main network produces about 2,000
 /// per week.
-pub(crate) const MAX_STORED_BLOCKS: u64 = 1_000;
+pub(super) const MAX_STORED_BLOCKS: u64 = 1_000;
 /// Number of blocks by which a fork must be ahead before the node switches to it, as in Duniter.
 const FORK_SWITCH_LEAD: u64 = 3;
 
 #[derive(Default)]
-pub(crate) struct Chain {
+pub(super) struct Chain {
     blocks: BTreeMap<u64, Document>,
     /// Identities that are waiting to join Duniter's web of trust, with their certifications and
     /// membership requests.
-    pub(crate) pool: Pool,
+    pub(super) pool: Pool,
 }
 
 /// The result of [`Chain::extend`].
 #[derive(Debug, PartialEq)]
-pub(crate) enum ExtendOutcome {
+pub(super) enum ExtendOutcome {
     /// These blocks were added to the local blockchain, and the last one is its new tip.
     Extended(Vec<Document>),
     /// No received block was appended to the local blockchain, because all are already stored, or
@@ -39,15 +40,15 @@ pub(crate) enum ExtendOutcome {
 }
 
 impl Chain {
-    pub(crate) fn newest(&self) -> Option<Blockstamp> {
+    pub(super) fn newest(&self) -> Option<Blockstamp> {
         self.blocks.last_key_value().map(|(_, block)| block.stamp())
     }
 
-    pub(crate) fn oldest_number(&self) -> Option<u64> {
+    pub(super) fn oldest_number(&self) -> Option<u64> {
         self.blocks.keys().next().copied()
     }
 
-    pub(crate) fn contains(&self, stamp: &Blockstamp) -> bool {
+    pub(super) fn contains(&self, stamp: &Blockstamp) -> bool {
         self.blocks
             .get(&stamp.number)
             .is_some_and(|block| block.stamp() == *stamp)
@@ -58,7 +59,7 @@ impl Chain {
     ///
     /// Test networks may use made-up block content that does not match. The check is therefore
     /// required only if the oldest stored block passes it.
-    pub(crate) fn requires_verified_content(&self) -> bool {
+    pub(super) fn requires_verified_content(&self) -> bool {
         self.blocks
             .values()
             .next()
@@ -67,7 +68,7 @@ impl Chain {
 
     /// Adds `blocks` to the local blockchain in order, and stops at the first that is not a child
     /// of the one before it.
-    pub(crate) fn extend(&mut self, blocks: Vec<Document>) -> ExtendOutcome {
+    pub(super) fn extend(&mut self, blocks: Vec<Document>) -> ExtendOutcome {
         let requires_verified_content = self.requires_verified_content();
         let mut new: Vec<Document> = Vec::new();
         for block in blocks
