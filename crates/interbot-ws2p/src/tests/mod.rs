@@ -2,6 +2,7 @@
 
 mod access;
 mod documents;
+mod following;
 mod handshakes;
 mod heads;
 mod hostile;

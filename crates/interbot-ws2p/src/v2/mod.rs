@@ -16,7 +16,7 @@ mod pkstl;
 mod request;
 mod session;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -30,7 +30,7 @@ fn url(node: usize) -> String {
 }
 
 /// Returns a configuration with version 2 enabled, for a node in a [`Ws2pNetwork`].
-fn v2_config(node: usize) -> Ws2pConfig {
+pub(crate) fn v2_config(node: usize) -> Ws2pConfig {
     let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2")
         .parse()
         .unwrap();
@@ -56,7 +56,7 @@ fn network(configs: Vec<Ws2pConfig>) -> Ws2pNetwork {
 
 /// Returns a test blockchain of `count` validly signed blocks. Blockchains built with different
 /// `branch` values share no block, so they simulate forks.
-fn chain(count: u64, branch: &str) -> MemoryChain {
+pub(crate) fn chain(count: u64, branch: &str) -> MemoryChain {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
         let block = block(number, branch, previous);
@@ -71,7 +71,7 @@ fn chain(count: u64, branch: &str) -> MemoryChain {
 
 /// Returns a signed Duniter block for tests. `branch` goes into its `parameters` field, so that
 /// different forks get different hashes.
-fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
+pub(crate) fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     let issuer = ScriptedPeer::new("9");
     let hex_hash = |hash| Blockstamp { number: 0, hash }.to_string().split_off(2);
     let key = issuer.key().to_string();
