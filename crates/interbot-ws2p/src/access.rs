@@ -120,6 +120,11 @@ impl AccessControl {
             .is_some_and(|members| members.contains(key))
     }
 
+    /// Returns whether `peer` has both the key and the WS2PID of this node.
+    pub(super) fn is_own_node(&self, peer: LinkPeer) -> bool {
+        peer.key == self.own_key && peer.node == Some(self.own_node)
+    }
+
     /// Returns the priority of the peer with the public key `key` when peers compete for the
     /// limited connection slots. Higher values win (WS-8).
     pub(super) fn priority(&self, policy: &LinkPolicy, key: &PubKey) -> u8 {

@@ -200,6 +200,11 @@ impl Handshake {
         )
     }
 
+    /// Returns whether `message` asks this node to sign the challenge that it chose itself.
+    pub(super) fn is_reflected_in(&self, message: &AuthMessage) -> bool {
+        matches!(message, AuthMessage::Connect { challenge, .. } if *challenge == self.challenge)
+    }
+
     /// Returns whether both sides have authenticated each other.
     pub(super) fn is_done(&self) -> bool {
         self.status.is_authenticated && self.status.is_confirmed

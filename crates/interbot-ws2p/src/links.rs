@@ -173,6 +173,9 @@ pub(super) fn check_link_access(
     candidate: LinkPeer,
     is_sync: bool,
 ) -> Result<(), RejectReason> {
+    if access.is_own_node(candidate) {
+        return Err(RejectReason::OwnNode);
+    }
     if is_sync && candidate.is_dialled {
         return Ok(());
     }
@@ -314,6 +317,12 @@ impl Ws2p {
 
     /// Advances the version 1 handshake of `link` by one message.
     fn handle_auth(&mut self, link: LinkId, message: &AuthMessage) {
+        // WS-5: an ACK for one of this node's own challenges would let anybody pose as this node.
+        let is_reflected = self.links.values().any(|state| match &state.protocol {
+            LinkProtocol::V1(handshake) => handshake.is_reflected_in(message),
+            LinkProtocol::V2(_) => false,
+        });
+
         // The access check borrows the other links, so this one is taken out of the table
         // meanwhile.
         let Some(mut state) = self.links.remove(&link) else {
@@ -326,6 +335,9 @@ impl Ws2p {
         let links = &self.links;
         let now = self.now;
         let check_access = |key: &PubKey, is_sync| {
+            if is_reflected {
+                return Err(RejectReason::OwnNode);
+            }
             check_link_access(
                 access,
                 links,

@@ -294,3 +294,32 @@ fn chain_download_link_carries_only_requests_and_server_tip_announcements() {
         [DisconnectReason::SyncEnded]
     );
 }
+
+#[test]
+fn node_that_dials_its_own_address_does_not_link_with_itself() {
+    let now = secs(0);
+    for is_v2 in [false, true] {
+        let mut node = new_node("1", crate::v2::tests::v2_config(0));
+        let (outbound, inbound) = if is_v2 {
+            let link = node.dial_v2_for_sync(now, "ws://own:80", None).unwrap();
+            (link, node.handle_accepted_v2(now).unwrap())
+        } else {
+            let link = node.dial_for_sync(now, "ws://own:80");
+            (link, node.handle_accepted(now).unwrap())
+        };
+        node.handle_dialled(now, outbound);
+
+        let other = |link| if link == outbound { inbound } else { outbound };
+        while let Some(action) = node.poll() {
+            match action {
+                Ws2pAction::Send { link, text } => node.handle_text(now, other(link), &text),
+                Ws2pAction::SendBinary { link, bytes } => {
+                    node.handle_binary(now, other(link), &bytes)
+                }
+                _ => {}
+            }
+        }
+        let is_authenticated = |state: &LinkState| state.status().is_authenticated;
+        assert!(!node.links.values().any(is_authenticated), "v2: {is_v2}");
+    }
+}

@@ -121,7 +121,7 @@ pub(crate) fn describe_failure(reason: DisconnectReason) -> &'static str {
             "the peer's currency differs from --currency"
         }
         DisconnectReason::Rejected(RejectReason::OwnNode) => {
-            "the peer has the same key, but each node needs its own --key"
+            "the address leads to this node itself, or to another with the same --key"
         }
         DisconnectReason::Rejected(RejectReason::AlreadyLinked) | DisconnectReason::Duplicate => {
             "the peer is already linked"

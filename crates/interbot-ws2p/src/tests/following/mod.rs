@@ -21,3 +21,13 @@ fn chain_passes_through_both_versions() {
         assert_eq!(net.blocks(host), 60);
     }
 }
+
+#[test]
+fn node_does_not_link_with_its_echo() {
+    let mut node = Host::following([url(1), url(1) + "/v2"]);
+    node.is_plaintext = true;
+    let mut net = Network::new(vec![node, Host::stranger(Role::Echo(0))], 0);
+    net.start_all();
+    // The network checks the key of every new link.
+    net.run_secs(60);
+}
