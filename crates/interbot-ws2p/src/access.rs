@@ -47,6 +47,8 @@ pub enum RejectReason {
 pub struct LinkPolicy {
     /// Maximum number of links in one direction. Links that only download the blockchain do not
     /// count, nor do links to other nodes that use this node's key pair.
+    ///
+    /// The links of [`Ws2p::dial`](crate::Ws2p::dial) count, but may exceed the limit.
     pub max_links: usize,
     /// The public keys of preferred peers. When the connection limit is reached, they have priority
     /// over other peers, including members of the currency's web of trust.
@@ -85,6 +87,8 @@ pub(super) struct LinkPeer {
     /// The peer's node id (WS2PID), which distinguishes nodes that share a key, if known.
     pub(super) node: Option<Ws2pId>,
     pub(super) is_dialled: bool,
+    /// Whether the link was dialled to an address that the host supplied (WS-12).
+    pub(super) is_persistent: bool,
 }
 
 /// Access control state that outlives links, by public key: the currency's members, bans, and peers
@@ -166,6 +170,7 @@ impl AccessControl {
             key,
             node,
             is_dialled,
+            is_persistent,
         } = candidate;
 
         // An outbound link conflicts with any link to the key, an inbound link only with another
@@ -193,8 +198,14 @@ impl AccessControl {
         if policy.only_preferred && !policy.preferred.contains(&key) {
             return Err(RejectReason::NotPreferred);
         }
-        if same_key.next().is_some() {
+
+        // WS-12: only another persistent link can stand in for a persistent one, which needs no
+        // free slot either.
+        if same_key.any(|peer| peer.is_persistent || !is_persistent) {
             return Err(RejectReason::AlreadyLinked);
+        }
+        if is_persistent {
+            return Ok(());
         }
 
         // At the limit, the candidate needs a higher priority than the peer that it will evict.
@@ -202,6 +213,7 @@ impl AccessControl {
             active_links.filter(|peer| peer.is_dialled == is_dialled && peer.key != self.own_key);
         let min_priority = others
             .clone()
+            .filter(|peer| !peer.is_persistent)
             .map(|peer| self.priority(policy, &peer.key))
             .min()
             .unwrap_or(MAX_PRIORITY);

@@ -543,12 +543,15 @@ impl Ws2p {
     // Requests from the host.
 
     /// Maintains a version 1 link to `url`, redialling with backoff whenever it fails.
+    ///
+    /// This *persistent* link is neither refused nor closed in favour of a discovered peer or an
+    /// inbound link (WS-12).
     pub fn dial(&mut self, now: Instant, url: &str) {
         self.advance_time(now);
         self.add_persistent_peer(url, LinkMode::V1 { is_sync: false });
     }
 
-    /// Maintains a version 2 link to `url`, redialling with backoff whenever it fails.
+    /// Like [`dial`](Self::dial), but with version 2.
     ///
     /// Has no effect if [`Ws2pConfig::v2`] is `None`.
     pub fn dial_v2(&mut self, now: Instant, url: &str) {

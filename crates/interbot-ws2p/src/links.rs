@@ -74,6 +74,8 @@ pub(super) struct LinkState {
     pub(super) protocol: LinkProtocol,
     /// Whether [`Ws2pEvent::Connected`] was emitted.
     pub(super) is_connected: bool,
+    /// Whether the link was dialled to an address that the host supplied (WS-12).
+    pub(super) is_persistent: bool,
     errors: u8,
     rejection: Option<RejectReason>,
     pending_requests: Vec<(QueryId, Query)>,
@@ -129,6 +131,7 @@ impl LinkState {
             key,
             node: self.node,
             is_dialled: self.is_dialled(),
+            is_persistent: self.is_persistent,
         })
     }
 
@@ -234,6 +237,7 @@ impl Ws2p {
             node,
             protocol,
             is_connected: false,
+            is_persistent: false,
             errors: 0,
             rejection: None,
             pending_requests: Vec::new(),
@@ -329,6 +333,7 @@ impl Ws2p {
             return;
         };
         let node = state.node;
+        let is_persistent = state.is_persistent;
         let is_dialled = state.is_dialled();
 
         let access = (&mut self.access, &self.config);
@@ -346,6 +351,7 @@ impl Ws2p {
                     key: *key,
                     node,
                     is_dialled,
+                    is_persistent,
                 },
                 is_sync,
             )
@@ -516,7 +522,7 @@ impl Ws2p {
             });
         }
 
-        self.schedule_redial(link);
+        self.schedule_redial(link, state.claimed_key());
         self.notify(Ws2pEvent::Disconnected {
             link,
             key: state.key(),
@@ -797,7 +803,8 @@ impl Ws2p {
     // Link limits.
 
     /// Closes inbound or outbound links until `spare` connection slots are free. Links to the
-    /// lowest-priority peers are closed first, and among those the newest (WS-8).
+    /// lowest-priority peers are closed first, and among those the newest (WS-8). Persistent links
+    /// are never closed (WS-12).
     pub(super) fn evict_excess_links(&mut self, is_dialled: bool, spare: usize) {
         let policy = if is_dialled {
             &self.config.outbound
@@ -815,6 +822,7 @@ impl Ws2p {
         ranked.sort_unstable_by_key(|(priority, link)| (*priority, core::cmp::Reverse(*link)));
 
         let excess = (ranked.len() + spare).saturating_sub(policy.max_links);
+        ranked.retain(|(_, link)| !self.links[link].is_persistent);
         for (_, link) in ranked.into_iter().take(excess) {
             self.close_link(link, DisconnectReason::Evicted, false);
         }

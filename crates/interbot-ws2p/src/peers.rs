@@ -251,7 +251,7 @@ impl Ws2p {
         }
 
         // The timer lets the host add all peers before they are ranked. The host's own addresses go
-        // first: one may lead to the same node, and the later link would be refused as a duplicate.
+        // first: one may lead to the same node, and its link would then have to replace the other.
         let delay = if self.links.is_empty() {
             Duration::ZERO
         } else {
@@ -469,6 +469,7 @@ impl Ws2p {
         let accepted: Vec<PubKey> = active_links(false).map(|(_, peer)| peer.key).collect();
         // If two nodes dialled each other, only the one with the smaller key closes a link.
         let duplicates = active_links(true)
+            .filter(|(_, peer)| !peer.is_persistent)
             .filter(|(_, peer)| self.key < peer.key && accepted.contains(&peer.key));
         for link in duplicates.map(|(link, _)| link).collect::<Vec<_>>() {
             self.close_link(link, DisconnectReason::Duplicate, false);
@@ -637,6 +638,7 @@ impl Ws2p {
             key,
             node: Some(node),
             is_dialled: true,
+            is_persistent: false,
         };
         let active_links = self.links.values().filter_map(LinkState::peer);
         self.access
@@ -660,8 +662,9 @@ impl Ws2p {
         let key = peer.key;
         let mode = peer.mode;
 
-        if key.is_some_and(|key| self.links.values().any(|state| state.key() == Some(key))) {
-            // The peer already has another link to this node. Check again later.
+        let is_equivalent = |state: &LinkState| state.is_persistent && state.key() == key;
+        if key.is_some() && self.links.values().any(is_equivalent) {
+            // The peer is linked under another of the host's addresses. Check again later.
             self.deadlines.set(
                 Ws2pTimer::Redial(index),
                 Some(self.now + DIAL_BATCH_TIMEOUT),
@@ -671,15 +674,31 @@ impl Ws2p {
 
         let link = self.add_link(Some(url), None, None, mode);
         self.peers.persistent[index].link = Some(link);
+        if let Some(state) = self.links.get_mut(&link) {
+            state.is_persistent = true;
+        }
     }
 
     /// If `link` belonged to a persistent peer, schedules a redial with backoff (WS-12).
-    pub(super) fn schedule_redial(&mut self, link: LinkId) {
-        let mut peers = self.peers.persistent.iter_mut().enumerate();
-        let Some((index, peer)) = peers.find(|(_, peer)| peer.link == Some(link)) else {
+    ///
+    /// `key` is the key that the peer presented on the link, if any.
+    pub(super) fn schedule_redial(&mut self, link: LinkId, key: Option<PubKey>) {
+        let mut peers = self.peers.persistent.iter();
+        let Some(index) = peers.position(|peer| peer.link == Some(link)) else {
             return;
         };
 
+        // The peer accepts only one link from this node, so one that discovery has dialled must
+        // make way. It cannot stand in, because the host may trust only its own address.
+        let is_rival =
+            |peer: LinkPeer| peer.is_dialled && !peer.is_persistent && Some(peer.key) == key;
+        let mut links = self.links.iter();
+        if let Some((&rival, _)) = links.find(|(_, state)| state.peer().is_some_and(is_rival)) {
+            self.close_link(rival, DisconnectReason::Duplicate, false);
+            self.peers.persistent[index].failures = 0;
+        }
+
+        let peer = &mut self.peers.persistent[index];
         let delay = backoff::delay(
             MIN_REDIAL_DELAY,
             MAX_REDIAL_DELAY,

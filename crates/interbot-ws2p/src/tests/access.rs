@@ -175,12 +175,61 @@ fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
 }
 
 #[test]
-fn simultaneous_dial_leaves_one_link() {
+fn simultaneous_dial_of_discovered_peers_leaves_one_link() {
+    let mut net = listening_network(2);
+    for node in 0..2 {
+        let other = net.nodes[1 - node].own_document();
+        net.nodes[node]
+            .add_stored_peer(secs(0), other.json())
+            .unwrap();
+    }
+    net.advance_to(secs(1));
+    assert_eq!((net.links(0), net.links(1)), (2, 2));
+    net.advance_to(secs(700));
+    assert_eq!((net.links(0), net.links(1)), (1, 1));
+}
+
+#[test]
+fn nodes_that_were_told_to_dial_each_other_keep_both_links() {
     let mut net = listening_network(2);
     net.nodes[0].dial(Instant::ZERO, &Ws2pNetwork::url(1));
     net.nodes[1].dial(Instant::ZERO, &Ws2pNetwork::url(0));
+    net.settle();
+    net.events.clear();
     net.advance_to(secs(700));
-    assert_eq!((net.links(0), net.links(1)), (1, 1));
+    assert_eq!(net.events, []);
+    assert_eq!((net.links(0), net.links(1)), (2, 2));
+}
+
+#[test]
+fn second_address_of_a_persistent_peer_is_rejected_as_already_linked() {
+    let node = |index: usize| new_node(&index.to_string(), crate::v2::tests::v2_config(index));
+    let mut net = Ws2pNetwork::new(vec![node(0), node(1)]);
+    net.nodes[0].dial_v2(secs(0), &(Ws2pNetwork::url(1) + "/v2"));
+    net.settle();
+    net.nodes[0].dial(secs(0), &Ws2pNetwork::url(1));
+    net.settle();
+
+    net.nodes[0].handle_timeout(secs(15));
+    assert_eq!(
+        disconnect_reasons(&mut net.nodes[0]),
+        [DisconnectReason::Rejected(RejectReason::AlreadyLinked)]
+    );
+}
+
+#[test]
+fn persistent_links_exceed_the_limit_and_leave_no_room_for_a_member() {
+    let mut net = listening_network(5);
+    for peer in 1..4 {
+        net.nodes[0].dial(Instant::ZERO, &Ws2pNetwork::url(peer));
+        net.settle();
+    }
+    assert_eq!(net.links(0), 3);
+
+    let member = net.nodes[4].own_document();
+    net.nodes[0].set_members(secs(0), [member.issuer()].into());
+    assert!(net.nodes[0].insert_peer_document(&member));
+    assert_eq!(actions(&mut net.nodes[0]), []);
 }
 
 #[test]

@@ -308,6 +308,7 @@ impl Ws2p {
             return;
         };
         let is_dialled = state.is_dialled();
+        let is_persistent = state.is_persistent;
         let is_expected = !is_dialled || state.node.is_none_or(|expected| expected == node);
 
         let access = (&mut self.access, &self.config);
@@ -318,6 +319,7 @@ impl Ws2p {
                 key,
                 node: Some(node),
                 is_dialled,
+                is_persistent,
             };
             if is_expected {
                 check_link_access(access, links, now, candidate, is_sync)
@@ -371,6 +373,13 @@ impl Ws2p {
                 }
                 let target = target.unwrap_or_else(SyncTarget::empty);
                 self.notify(Ws2pEvent::SyncTarget { link, target });
+            }
+            // WS-26: CONNECT tells the initiator which of its links is in the way.
+            Err(reason @ DisconnectReason::Rejected(RejectReason::AlreadyLinked))
+                if !is_dialled =>
+            {
+                self.send_connect(link);
+                self.close_link(link, reason, false);
             }
             Err(reason) => self.close_link(link, reason, false),
         }

@@ -24,9 +24,6 @@ pub(crate) fn node_config(
         policy.preferred = options.privileged.iter().copied().collect();
         policy.only_preferred = options.privileged_only;
     }
-    // Allow one outbound link for each configured address.
-    let configured = options.dial.len() + options.dial_v2.len();
-    config.outbound.max_links = config.outbound.max_links.max(configured);
 
     let advertised = advertised_urls(options, local);
     for url in &advertised {

@@ -31,3 +31,62 @@ fn node_does_not_link_with_its_echo() {
     // The network checks the key of every new link.
     net.run_secs(60);
 }
+
+#[test]
+fn source_that_dials_first_after_its_restart_is_still_followed() {
+    let mut net = Network::new(vec![Host::with_blocks(2), Host::following([url(0)])], 0);
+    net.hosts[0].peer_file = Some(Vec::new());
+    net.start_all();
+    net.run_secs(5);
+
+    net.crash(0);
+    net.run_secs(60);
+    net.add_block(0);
+    net.start(0);
+    net.run_secs(50);
+    assert_eq!(net.outbound_links(0), 1);
+    assert_eq!(net.blocks(1), 3);
+}
+
+#[test]
+fn late_source_takes_the_place_of_a_discovered_peer() {
+    let [hub, node, source] = [0, 6, 7];
+    let mut hosts = vec![Host::following([url(hub)]); 8];
+    hosts[hub] = Host::with_blocks(1);
+    hosts[source] = Host::with_blocks(2);
+    hosts[node].sources.push(url(source));
+    hosts[node].peer_file = Some(Vec::new());
+    let mut net = Network::new(hosts, 0);
+    for host in hub..source {
+        net.start(host);
+        net.run_secs(1);
+    }
+    net.run_secs(20);
+    assert_eq!(net.outbound_links(node), 5);
+
+    net.start(source);
+    net.run_secs(50);
+    assert_eq!(net.blocks(node), 2);
+    assert_eq!(net.outbound_links(node), 5);
+}
+
+#[test]
+fn discovered_link_makes_way_for_one_to_the_named_address() {
+    for (path, is_plaintext) in [("", false), ("/v2", false), ("/v2", true)] {
+        let mut node = Host::following([alias(0) + path]);
+        node.is_plaintext = is_plaintext;
+        node.peer_file = Some(Vec::new());
+        let mut net = Network::new(vec![Host::with_blocks(2), node], 0);
+        net.start_all();
+        net.run_secs(5);
+
+        net.aliases_work = false;
+        net.start(1);
+        net.run_secs(60);
+        assert_eq!((net.outbound_links(1), net.blocks(1)), (1, 0));
+
+        net.aliases_work = true;
+        net.run_secs(65);
+        assert_eq!(net.blocks(1), 2, "{path}, plaintext: {is_plaintext}");
+    }
+}
