@@ -1,7 +1,7 @@
 //! Keeps the local copy of the Duniter blockchain up to date by downloading blocks from peers.
 //!
-//! Each peer is asked for its tip, and missing blocks are downloaded from the peer that is furthest
-//! ahead. A peer may store only its latest blocks (WS-38).
+//! Each peer is asked for its tip, and missing blocks are downloaded from every peer that is ahead,
+//! so that none can hold up another. A peer may store only its latest blocks (WS-38).
 
 mod chain;
 mod pool;
@@ -52,6 +52,8 @@ struct Download {
     latest_from: u64,
     /// Whether the request reaches back before the local tip, to find the start of a fork.
     from_fork_point: bool,
+    /// The number of the local tip when the download began.
+    newest: Option<u64>,
 }
 
 /// A binary search for the oldest block that a peer stores, which no request reveals directly.
@@ -155,7 +157,7 @@ pub struct Follower {
     trust: Trust,
     /// The blockchain tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
-    requests: BTreeMap<QueryId, Purpose>,
+    requests: BTreeMap<(LinkId, QueryId), Purpose>,
     syncs: BTreeMap<LinkId, SyncLink>,
     /// Orphan blocks: for each peer, the latest block from it whose parent is not in the local
     /// blockchain.
@@ -305,7 +307,7 @@ impl Follower {
                 query,
                 response,
             } => {
-                if let Some(purpose) = self.requests.remove(&query) {
+                if let Some(purpose) = self.requests.remove(&(link, query)) {
                     self.handle_response(now, node, link, purpose, response);
                 }
             }
@@ -348,11 +350,11 @@ impl Follower {
             }
             (Purpose::Chunk(download), response) => {
                 self.handle_chunk(now, node, link, download, response);
-                self.resume(now, node);
+                self.resume(now, node, link);
             }
             (Purpose::Probe(search), response) => {
                 self.handle_probe(now, node, link, search, response);
-                self.resume(now, node);
+                self.resume(now, node, link);
             }
             _ => {}
         }
@@ -380,7 +382,7 @@ impl Follower {
         purpose: Purpose,
     ) {
         if let Some(id) = node.send_request(now, link, query) {
-            self.requests.insert(id, purpose);
+            self.requests.insert((link, id), purpose);
         }
     }
 
@@ -420,7 +422,7 @@ impl Follower {
             .is_none_or(|newest| stamp.number > newest.number)
         {
             self.peer_tips.insert(link, stamp);
-            self.fetch(now, node, false);
+            self.fetch(now, node, link, false);
         } else {
             self.request(
                 now,
@@ -434,18 +436,15 @@ impl Follower {
         }
     }
 
-    /// Requests blocks from the peer whose blockchain is furthest ahead of the local one, unless
-    /// such a request is already pending.
-    fn fetch(&mut self, now: Instant, node: &mut Ws2p, from_fork_point: bool) {
+    /// Requests blocks from a peer if it is ahead, unless such a request to it is pending.
+    fn fetch(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, from_fork_point: bool) {
         let newest = self.chain.newest().map(|newest| newest.number);
         self.peer_tips
             .retain(|_, stamp| newest.is_none_or(|newest| stamp.number > newest));
-        let furthest = self
-            .peer_tips
-            .iter()
-            .max_by_key(|(_, stamp)| stamp.number)
-            .map(|(link, stamp)| (*link, *stamp));
-        let Some((link, stamp)) = furthest.filter(|_| !self.is_downloading()) else {
+        if self.is_downloading(link) {
+            return;
+        }
+        let Some(stamp) = self.peer_tips.get(&link) else {
             return;
         };
 
@@ -464,13 +463,18 @@ impl Follower {
             from,
             latest_from,
             from_fork_point,
+            newest,
         };
         self.download(now, node, link, download);
     }
 
-    fn is_downloading(&self) -> bool {
-        self.requests
-            .values()
+    fn pending_requests(&self, link: LinkId) -> impl Iterator<Item = &Purpose> {
+        let ids = (link, QueryId(0))..=(link, QueryId(u128::MAX));
+        self.requests.range(ids).map(|(_, purpose)| purpose)
+    }
+
+    fn is_downloading(&self, link: LinkId) -> bool {
+        self.pending_requests(link)
             .any(|purpose| matches!(purpose, Purpose::Chunk(_) | Purpose::Probe(_)))
     }
 
@@ -490,8 +494,7 @@ impl Follower {
     /// Sends the next probe of a search or, if one candidate is left, downloads from there.
     fn search(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, search: Search) {
         if search.download.from == search.stored {
-            // A peer that contradicts its probes gets no second search, which would hold up the
-            // downloads from all others.
+            // A peer that contradicts its probes gets no second search.
             let download = Download {
                 latest_from: search.stored,
                 ..search.download
@@ -539,10 +542,12 @@ impl Follower {
     }
 
     /// Continues the download after a response or, if it has ended, announces its result.
-    fn resume(&mut self, now: Instant, node: &mut Ws2p) {
-        self.fetch(now, node, false);
+    fn resume(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
+        self.fetch(now, node, link, false);
         self.relay_orphans(now, node);
-        self.announce_tip(now, node);
+        if !self.is_downloading(link) {
+            self.announce_tip(now, node);
+        }
     }
 
     /// Adds the blocks that were downloaded on `link`, up to the first new one that is not trusted.
@@ -602,10 +607,12 @@ impl Follower {
                     }
                 }
             }
+            // Another peer was faster. This one is asked again, from the new tip.
+            _ if self.chain.current() != download.newest => {}
             ExtendOutcome::MissingParent if download.from_fork_point => {
                 self.give_up(node, link, Obstacle::OtherBranch);
             }
-            ExtendOutcome::MissingParent => self.fetch(now, node, true),
+            ExtendOutcome::MissingParent => self.fetch(now, node, link, true),
             ExtendOutcome::AlreadyKnown | ExtendOutcome::ShortFork => {
                 self.peer_tips.remove(&link);
             }
@@ -670,10 +677,9 @@ impl Follower {
         }
     }
 
-    /// Unless blocks are still being downloaded, passes the local blockchain tip to the WS2P state
-    /// machine, which announces it to peers.
+    /// Passes the local blockchain tip to the WS2P state machine, which announces it to peers.
     fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
-        if let Some(newest) = self.chain.newest().filter(|_| !self.is_downloading()) {
+        if let Some(newest) = self.chain.newest() {
             self.has_caught_up = true;
             node.set_current(now, newest);
         }

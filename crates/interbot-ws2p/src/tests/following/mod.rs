@@ -90,3 +90,27 @@ fn discovered_link_makes_way_for_one_to_the_named_address() {
         assert_eq!(net.blocks(1), 2, "{path}, plaintext: {is_plaintext}");
     }
 }
+
+#[test]
+fn silent_strangers_delay_no_download() {
+    let silent = Host::stranger(Role::Silent(0));
+    let hosts = vec![
+        Host::default(),
+        silent,
+        Host::with_blocks(60),
+        Host::with_blocks(70),
+    ];
+    let mut net = Network::new(hosts, 0);
+    net.hosts[0].knows_members = true;
+    net.start(0);
+    net.start(1);
+    net.run_secs(1);
+
+    // Both send the first 50 blocks. The slower one must still be asked for its last 10.
+    for supplier in [2, 3] {
+        net.hosts[supplier].sources.push(url(0));
+        net.start(supplier);
+    }
+    net.run_secs(2);
+    assert_eq!(net.blocks(0), 70);
+}
