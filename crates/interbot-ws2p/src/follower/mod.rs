@@ -250,17 +250,17 @@ impl Follower {
     pub fn handle_timeout(&mut self, now: Instant, node: &mut Ws2p) {
         if now >= self.next_refresh {
             self.next_refresh = now + REFRESH_INTERVAL;
-            self.request_tips(now, node);
+            let links: Vec<LinkId> = node.connected().map(|(link, ..)| link).collect();
+            for link in links {
+                self.request_tip(now, node, link);
+            }
         }
     }
 
     /// Handles an event of `node`. The host must pass all of them, in order.
     pub fn handle_event(&mut self, now: Instant, node: &mut Ws2p, event: Ws2pEvent) {
         match event {
-            Ws2pEvent::Connected { link, .. } if self.syncs.contains_key(&link) => {}
-            Ws2pEvent::Connected { link, .. } => {
-                self.request(now, node, link, Query::Current, Purpose::Tip)
-            }
+            Ws2pEvent::Connected { link, .. } => self.request_tip(now, node, link),
             Ws2pEvent::SyncTarget { link, target } => {
                 let oldest = (target.last().number + 1).saturating_sub(MAX_STORED_BLOCKS);
                 let newest = self.chain.newest().map(|newest| newest.number);
@@ -285,6 +285,13 @@ impl Follower {
             Ws2pEvent::UnknownBlock { link, .. } if self.syncs.contains_key(&link) => {}
             Ws2pEvent::UnknownBlock { link, stamp } => {
                 self.handle_peer_block(now, node, link, stamp)
+            }
+            // WS-20: no block counts as unknown while the chain is empty. An obstructed peer waits
+            // for the next refresh, because it may relay hundreds of HEADs.
+            Ws2pEvent::Head { link, .. }
+                if self.tip().is_none() && !self.obstructed.contains(&link) =>
+            {
+                self.request_tip(now, node, link);
             }
             Ws2pEvent::Document { link, document } if document.kind() == DocumentKind::Block => {
                 if self.trust.accepts(node, link, &document) {
@@ -360,15 +367,9 @@ impl Follower {
         }
     }
 
-    /// Requests the blockchain tip of every peer, except on links that were opened for a bulk
-    /// download.
-    fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
-        let links: Vec<LinkId> = node
-            .connected()
-            .map(|(link, ..)| link)
-            .filter(|link| !self.syncs.contains_key(link))
-            .collect();
-        for link in links {
+    /// Asks a peer for its tip, unless the link is a sync link or has a pending request.
+    fn request_tip(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
+        if !self.syncs.contains_key(&link) && self.pending_requests(link).next().is_none() {
             self.request(now, node, link, Query::Current, Purpose::Tip);
         }
     }

@@ -114,3 +114,26 @@ fn silent_strangers_delay_no_download() {
     net.run_secs(2);
     assert_eq!(net.blocks(0), 70);
 }
+
+#[test]
+fn head_causes_no_request_to_a_peer_whose_blocks_were_refused() {
+    let mut net = Network::new(vec![Host::default(), Host::with_blocks(1)], 0);
+    net.hosts[1].sources.push(url(0));
+    net.start_all();
+    net.run_secs(5);
+
+    net.requests.clear();
+    net.add_block(1);
+    net.run_secs(5);
+    assert_eq!(net.requests, []);
+}
+
+#[test]
+fn empty_node_downloads_as_soon_as_its_source_has_a_chain() {
+    let mut net = Network::new(vec![Host::default(), Host::following([url(0)])], 0);
+    net.start_all();
+    net.run_secs(5);
+    net.add_block(0);
+    net.run_secs(1);
+    assert_eq!(net.blocks(1), 1);
+}

@@ -112,6 +112,8 @@ pub(super) struct Network {
     pub(super) aliases_work: bool,
     pub(super) crash_detection: CrashDetection,
     pub(super) events: Vec<(usize, FollowerEvent)>,
+    /// The requests that any host has received.
+    pub(super) requests: Vec<Query>,
     /// The running hosts, except those that echo.
     processes: BTreeMap<usize, Process>,
 }
@@ -124,6 +126,7 @@ impl Network {
             aliases_work: true,
             crash_detection: CrashDetection::Immediate,
             events: Vec::new(),
+            requests: Vec::new(),
             processes: BTreeMap::new(),
         }
     }
@@ -302,6 +305,7 @@ impl Network {
                 query,
                 ..
             } => {
+                self.requests.push(query);
                 if host.role == Role::Honest {
                     node.reply_from_store(now, link, &request, query, follower.store());
                 } else if query == Query::Current {
