@@ -19,13 +19,15 @@ use interbot::{Instant, LinkId};
 
 use self::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
 use self::trust::Trust;
+use crate::links::LinkState;
 use crate::{
     BlockSource, Blockstamp, Document, DocumentKind, PubKey, Query, QueryId, Response, Ws2p,
     Ws2pEvent,
 };
 
-/// How often each peer is asked for its tip.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// How often each peer is asked for its tip. That repairs whatever a lost announcement or a failed
+/// download has left undone, and reveals dead links, for which version 1 has no keepalive.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of blockchain blocks to download per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
 /// How many blocks before the local blockchain tip a download restarts when the peer is on another
@@ -123,6 +125,9 @@ struct SyncLink {
 /// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
 /// memory, and as many pending identities, certifications and memberships each.
 ///
+/// It asks each peer for its tip every minute, and closes the link of one that has stopped
+/// responding (WS-40).
+///
 /// Pass the same node to every call. Afterwards, drain [`Ws2p::poll`] and then [`Self::poll`].
 ///
 /// # Examples
@@ -157,6 +162,8 @@ pub struct Follower {
     trust: Trust,
     /// The blockchain tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
+    /// The tip, if any, in each peer's latest response to a request for it.
+    reported_tips: BTreeMap<LinkId, Option<Blockstamp>>,
     requests: BTreeMap<(LinkId, QueryId), Purpose>,
     syncs: BTreeMap<LinkId, SyncLink>,
     /// Orphan blocks: for each peer, the latest block from it whose parent is not in the local
@@ -179,6 +186,7 @@ impl Follower {
             chain: Chain::default(),
             trust: Trust::default(),
             peer_tips: BTreeMap::new(),
+            reported_tips: BTreeMap::new(),
             requests: BTreeMap::new(),
             syncs: BTreeMap::new(),
             orphans: BTreeMap::new(),
@@ -277,6 +285,7 @@ impl Follower {
                     node.dial_v2(now, &source.url);
                 }
                 self.obstructed.remove(&link);
+                self.reported_tips.remove(&link);
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node);
             }
@@ -331,12 +340,8 @@ impl Follower {
         response: Response,
     ) {
         match (purpose, response) {
-            (Purpose::Tip, Response::Block(Some(block))) => {
-                self.handle_peer_block(now, node, link, block.stamp())
-            }
-            (Purpose::Tip, Response::CurrentBlockstamp(stamp)) => {
-                self.handle_peer_block(now, node, link, stamp)
-            }
+            (Purpose::Tip, Response::NoResponse) => self.handle_silence(now, node, link),
+            (Purpose::Tip, response) => self.handle_tip(now, node, link, response),
 
             (Purpose::SyncChunk, Response::Documents(blocks)) => {
                 if let ExtendOutcome::Extended(blocks) = self.extend(node, link, blocks) {
@@ -372,6 +377,37 @@ impl Follower {
         if !self.syncs.contains_key(&link) && self.pending_requests(link).next().is_none() {
             self.request(now, node, link, Query::Current, Purpose::Tip);
         }
+    }
+
+    fn handle_tip(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, response: Response) {
+        let tip = match response {
+            Response::Block(block) => block.as_ref().map(Document::stamp),
+            Response::CurrentBlockstamp(stamp) => Some(stamp),
+            _ => None,
+        };
+        let has_changed = self.reported_tips.insert(link, tip) != Some(tip);
+
+        // A block that cannot extend the chain is not stored, and would be fetched at each refresh.
+        if let Some(tip) = tip
+            && (has_changed || self.is_ahead(tip))
+        {
+            self.handle_peer_block(now, node, link, tip);
+        }
+    }
+
+    /// Closes the link of a peer that has not responded to a request for its tip. If the peer has
+    /// lost its end of the link, this end would keep it from getting a new one (WS-7).
+    fn handle_silence(&self, now: Instant, node: &mut Ws2p, link: LinkId) {
+        // Clients that only listen never respond, and sync links have their own time limit.
+        if let Some(peer) = node.links.get(&link).and_then(LinkState::peer)
+            && (peer.is_dialled || self.reported_tips.contains_key(&link))
+        {
+            node.close(now, link);
+        }
+    }
+
+    fn is_ahead(&self, stamp: Blockstamp) -> bool {
+        self.tip().is_none_or(|tip| stamp.number > tip.number)
     }
 
     fn request(
@@ -417,11 +453,7 @@ impl Follower {
             return;
         }
 
-        if self
-            .chain
-            .newest()
-            .is_none_or(|newest| stamp.number > newest.number)
-        {
+        if self.is_ahead(stamp) {
             self.peer_tips.insert(link, stamp);
             self.fetch(now, node, link, false);
         } else {
@@ -637,11 +669,7 @@ impl Follower {
         match outcome {
             ExtendOutcome::AlreadyKnown => {}
             ExtendOutcome::MissingParent => {
-                if self
-                    .chain
-                    .newest()
-                    .is_none_or(|newest| block.stamp().number > newest.number)
-                {
+                if self.is_ahead(block.stamp()) {
                     self.handle_peer_block(now, node, link, block.stamp());
                 }
                 self.orphans.insert(link, block);

@@ -137,3 +137,83 @@ fn empty_node_downloads_as_soon_as_its_source_has_a_chain() {
     net.run_secs(1);
     assert_eq!(net.blocks(1), 1);
 }
+
+#[test]
+fn link_is_replaced_if_either_end_has_vanished() {
+    for host in 0..2 {
+        let mut net = Network::new(vec![Host::with_blocks(2), Host::following([url(0)])], 0);
+        net.crash_detection = CrashDetection::Never;
+        net.start_all();
+        net.run_secs(5);
+
+        net.start(host);
+        net.add_block(0);
+        net.run_secs(140);
+        assert_eq!(net.blocks(1), 3, "after a restart of host {host}");
+    }
+}
+
+#[test]
+fn link_is_replaced_if_the_source_vanishes_before_its_first_response() {
+    let mut net = Network::new(vec![Host::with_blocks(2), Host::following([url(0)])], 0);
+    net.crash_detection = CrashDetection::Never;
+    net.start_all();
+    net.run_until(Duration::from_secs(1), |net| net.outbound_links(1) == 1);
+
+    net.start(0);
+    net.run_secs(20);
+    assert_eq!(net.blocks(1), 2);
+}
+
+/// Runs a node with blocks 10 to 19 for five minutes. Its only peer responds to the first
+/// `responses` requests with block 5. Returns whether they are still linked, and the events.
+fn run_with_stale_peer(keyword: &str, mut responses: usize) -> (bool, Vec<FollowerEvent>) {
+    let mut node = new_node("1", config(1));
+    let mut follower = Follower::new(secs(0));
+    node.set_members(secs(0), [CHAIN[0].issuer()].into());
+    follower.load_blocks(secs(0), &mut node, CHAIN[10..20].to_vec());
+    ScriptedPeer::new("2").handshake(&mut node, secs(0), keyword);
+
+    let reply = Reply::Body(CHAIN[5].json().into());
+    for now in (0..300).map(secs) {
+        node.handle_timeout(now);
+        follower.handle_timeout(now, &mut node);
+        while let Some(action) = node.poll() {
+            match action {
+                Ws2pAction::Notify(event) => follower.handle_event(now, &mut node, event),
+                Ws2pAction::Send { link, text } if responses > 0 => {
+                    let request: Value = serde_json::from_str(&text).unwrap();
+                    if let Some(id) = request["reqId"].as_str() {
+                        node.handle_text(now, link, &frame::response(id, &reply));
+                        responses -= 1;
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    let events = core::iter::from_fn(|| follower.poll()).collect();
+    (node.connected().count() == 1, events)
+}
+
+#[test]
+fn client_that_only_listens_or_downloads_need_not_respond() {
+    for (keyword, responses, stays) in [
+        ("CONNECT", 0, true),
+        ("SYNC", 1, true),
+        ("CONNECT", 1, false),
+    ] {
+        let (is_linked, _) = run_with_stale_peer(keyword, responses);
+        assert_eq!(is_linked, stays, "{keyword}, {responses} responses");
+    }
+}
+
+#[test]
+fn unchanged_tip_of_a_peer_that_is_behind_is_fetched_once() {
+    let (_, events) = run_with_stale_peer("CONNECT", usize::MAX);
+    assert_eq!(
+        events,
+        [FollowerEvent::Accepted(Box::new(CHAIN[5].clone()))]
+    );
+}
