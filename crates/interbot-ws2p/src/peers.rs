@@ -86,11 +86,21 @@ struct DialTarget {
     mode: LinkMode,
 }
 
+/// The order in which peers are dialled, highest first (WS-11). Earlier fields take precedence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct DialRank {
+    has_own_key: bool,
+    is_tor: bool,
+    /// The priority of the peer's key (WS-8).
+    priority: u8,
+    /// The number of inbound slots that the peer advertises as free for this node.
+    free_slots: u64,
+}
+
 /// A known node that has not been dialled in the current round.
 struct DialCandidate {
     key: PubKey,
-    /// See [`Ws2p::rank`].
-    rank: (u8, u64),
+    rank: DialRank,
     target: DialTarget,
 }
 
@@ -606,24 +616,15 @@ impl Ws2p {
         known.card.address(self.config.reachability)
     }
 
-    /// Returns a peer's priority for dialling. Peers that share this node's key rank first, then
-    /// Tor peers, then preferred peers, then all others. Ties are broken by the number of free
-    /// connection slots that the peer advertises.
-    fn rank(&self, key: &PubKey, is_tor: bool) -> (u8, u64) {
-        let class = if *key == self.key {
-            3
-        } else if is_tor {
-            2
-        } else {
-            u8::from(self.config.outbound.preferred.contains(key))
-        };
-
+    fn rank(&self, key: &PubKey, is_tor: bool) -> DialRank {
         // A member can use the peer's member slots (index 0), any other node its mirror slots.
         let slot_kind = usize::from(!self.access.is_member(&self.key));
-        (
-            class,
-            self.heads.free_slots(key).map_or(0, |free| free[slot_kind]),
-        )
+        DialRank {
+            has_own_key: *key == self.key,
+            is_tor,
+            priority: self.access.priority(&self.config.outbound, key),
+            free_slots: self.heads.free_slots(key).map_or(0, |free| free[slot_kind]),
+        }
     }
 
     /// Returns whether a peer may be dialled: it passes access control, has no link yet, and fits

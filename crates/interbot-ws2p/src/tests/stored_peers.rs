@@ -79,3 +79,16 @@ fn padded_copy_does_not_suppress_a_peer_document() {
         assert_eq!(node.stored_peers().count(), expected);
     }
 }
+
+#[test]
+fn member_is_dialled_before_strangers() {
+    let member = peer_document(0, 1, 1).issuer();
+    let mut node = new_node("cat", config(1));
+    node.set_members(secs(0), [member].into());
+    for seed in 0..50 {
+        let document = peer_document(seed, 1, 1);
+        node.add_stored_peer(secs(0), document.json()).unwrap();
+    }
+    node.handle_timeout(secs(0));
+    assert_eq!(node.links[&LinkId(0)].claimed_key(), Some(member));
+}
