@@ -161,6 +161,15 @@ impl KnownPeers {
         }
     }
 
+    /// Returns the persistent peers' addresses at which `key` was the last to be authenticated.
+    pub(super) fn persistent_urls(&self, key: PubKey) -> impl Iterator<Item = &str> {
+        let peers = self
+            .persistent
+            .iter()
+            .filter(move |peer| peer.key == Some(key));
+        peers.map(|peer| peer.url.as_str())
+    }
+
     /// Returns the known WS2P version 2 nodes that share the public key `key`.
     pub(super) fn v2_nodes(&self, key: PubKey) -> impl Iterator<Item = &V2Peer> {
         let nodes = self

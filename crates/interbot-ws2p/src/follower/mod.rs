@@ -172,7 +172,7 @@ pub struct Follower {
     /// Whether the initial blockchain download is complete. Blocks fetched after that are relayed
     /// to peers.
     has_caught_up: bool,
-    /// The links whose obstacle was reported, and which have delivered no block since.
+    /// The links that have met an obstacle, and have delivered no block since.
     obstructed: BTreeSet<LinkId>,
     next_refresh: Instant,
     events: VecDeque<FollowerEvent>,
@@ -561,9 +561,14 @@ impl Follower {
     /// Stops downloading from a peer until its tip is next learnt, and reports why.
     fn give_up(&mut self, node: &Ws2p, link: LinkId, obstacle: Obstacle) {
         self.peer_tips.remove(&link);
-        if let Some((_, key, _)) = node.connected().find(|(other, ..)| *other == link)
-            && self.obstructed.insert(link)
-        {
+        let Some(key) = node.links.get(&link).and_then(LinkState::key) else {
+            return;
+        };
+
+        // A source's blocks will be accepted on the link to its address, so nothing is wrong.
+        let is_harmless =
+            matches!(obstacle, Obstacle::Untrusted(_)) && self.trust.is_source(node, key);
+        if self.obstructed.insert(link) && !is_harmless {
             self.events
                 .push_back(FollowerEvent::Obstructed { key, obstacle });
         }

@@ -9,7 +9,7 @@ use alloc::string::String;
 
 use interbot::LinkId;
 
-use crate::{Document, Ws2p};
+use crate::{Document, PubKey, Ws2p};
 
 #[derive(Default)]
 pub(super) struct Trust {
@@ -20,6 +20,13 @@ pub(super) struct Trust {
 impl Trust {
     pub(super) fn add_source(&mut self, url: &str) {
         self.sources.insert(url.into());
+    }
+
+    /// Returns whether `key` is known to be that of a source. Other links with that key are not
+    /// trusted, because a stranger can relay a handshake.
+    pub(super) fn is_source(&self, node: &Ws2p, key: PubKey) -> bool {
+        let mut urls = node.peers.persistent_urls(key);
+        urls.any(|url| self.sources.contains(url))
     }
 
     /// Returns whether `block`, which arrived on `link`, may be stored and relayed.

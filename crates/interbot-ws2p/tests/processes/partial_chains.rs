@@ -81,3 +81,15 @@ fn node_says_why_it_cannot_get_the_chain() {
     let _source = start_with_blocks(dir.path(), "source", &blocks, &["--dial", &node.v1()]);
     node.wait_for_diagnostic("block 0 is not signed by a known member");
 }
+
+#[test]
+fn node_that_has_a_source_does_not_advise_dialling_a_peer_that_may_be_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let blocks = extended(&[], ISSUER, 3);
+    let node = NodeProcess::start(dir.path(), "node", &["--dial", "ws://127.0.0.1:1"]);
+    let _peer = start_with_blocks(dir.path(), "peer", &blocks, &["--dial", &node.v1()]);
+
+    let mut lines = std::iter::from_fn(|| node.diagnostics.recv_timeout(EVENT_TIMEOUT).ok());
+    let warning = lines.find(|line| line.contains("known member")).unwrap();
+    assert!(!warning.contains("--dial"), "{warning}");
+}

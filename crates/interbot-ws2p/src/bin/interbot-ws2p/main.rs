@@ -277,7 +277,9 @@ impl Host {
         while let Some(event) = self.follower.poll() {
             match event {
                 FollowerEvent::Accepted(document) => self.reporter.document(&document),
-                FollowerEvent::Obstructed { key, obstacle } => report::obstacle(&key, obstacle),
+                FollowerEvent::Obstructed { key, obstacle } => {
+                    report::obstacle(&key, obstacle, !self.configured.is_empty())
+                }
                 _ => {}
             }
         }

@@ -97,9 +97,17 @@ pub(crate) fn sanitise(text: &str) -> String {
 }
 
 /// Warns that the chain of the peer `key` cannot be used, and says what to do.
-pub(crate) fn obstacle(key: &PubKey, obstacle: Obstacle) {
+pub(crate) fn obstacle(key: &PubKey, obstacle: Obstacle, has_sources: bool) {
     let advice = match obstacle {
-        Obstacle::Missing(_) => "; dial a peer that does, or restart without --blocks",
+        Obstacle::Missing(_) => {
+            "; dial a peer that does, or restart with an empty chain or with later blocks in \
+             --blocks"
+        }
+        // The peer may be a source that has not been reached at its address yet.
+        Obstacle::Untrusted(_) if has_sources => {
+            "; waiting for it from the addresses that you have named; to accept it on any link, \
+             name the members with --members"
+        }
         Obstacle::Untrusted(_) => {
             "; name the members with --members, or trust the peer with --dial"
         }

@@ -46,6 +46,9 @@ fn source_that_dials_first_after_its_restart_is_still_followed() {
     net.run_secs(50);
     assert_eq!(net.outbound_links(0), 1);
     assert_eq!(net.blocks(1), 3);
+
+    let is_warning = |event: &FollowerEvent| matches!(event, FollowerEvent::Obstructed { .. });
+    assert!(!net.events.iter().any(|(_, event)| is_warning(event)));
 }
 
 #[test]
