@@ -309,6 +309,7 @@ fn node_that_dials_its_own_address_does_not_link_with_itself() {
         };
         node.handle_dialled(now, outbound);
 
+        let mut outcome = None;
         let other = |link| if link == outbound { inbound } else { outbound };
         while let Some(action) = node.poll() {
             match action {
@@ -316,10 +317,19 @@ fn node_that_dials_its_own_address_does_not_link_with_itself() {
                 Ws2pAction::SendBinary { link, bytes } => {
                     node.handle_binary(now, other(link), &bytes)
                 }
+                Ws2pAction::Notify(Ws2pEvent::Disconnected { link, reason, .. })
+                    if link == outbound =>
+                {
+                    outcome = Some(reason)
+                }
                 _ => {}
             }
         }
         let is_authenticated = |state: &LinkState| state.status().is_authenticated;
         assert!(!node.links.values().any(is_authenticated), "v2: {is_v2}");
+
+        // Version 1 reports a rejection only when the handshake times out.
+        let rejection = DisconnectReason::Rejected(RejectReason::OwnNode);
+        assert_eq!(outcome, is_v2.then_some(rejection));
     }
 }

@@ -374,10 +374,12 @@ impl Ws2p {
                 let target = target.unwrap_or_else(SyncTarget::empty);
                 self.notify(Ws2pEvent::SyncTarget { link, target });
             }
-            // WS-26: CONNECT tells the initiator which of its links is in the way.
-            Err(reason @ DisconnectReason::Rejected(RejectReason::AlreadyLinked))
-                if !is_dialled =>
-            {
+            // WS-26: CONNECT tells the initiator whom it has reached, and so why it is rejected.
+            Err(
+                reason @ DisconnectReason::Rejected(
+                    RejectReason::AlreadyLinked | RejectReason::OwnNode,
+                ),
+            ) if !is_dialled => {
                 self.send_connect(link);
                 self.close_link(link, reason, false);
             }
