@@ -1,6 +1,7 @@
 //! Tests of [`Follower`], and of the links to its sources (WS-12, WS-37, WS-38).
 
 mod net;
+mod recovery;
 
 use interbot_testkit::network::Simulation;
 
