@@ -60,7 +60,7 @@ pub(crate) struct Options {
     /// Give this key priority over members for links. May be repeated.
     #[arg(long, value_name = "KEY", help_heading = "Peers")]
     pub(crate) privileged: Vec<PubKey>,
-    /// Link only with privileged keys.
+    /// Link only with privileged keys. Anybody may still download the chain.
     #[arg(long, requires = "privileged", help_heading = "Peers")]
     pub(crate) privileged_only: bool,
 
