@@ -31,6 +31,7 @@ mod opcode {
     pub const RECEIVE_ALIAS: u8 = 2;
     pub const DISCONNECT: u8 = 3;
     pub const FLOOD: u8 = 4;
+    pub const WAIT: u8 = 5;
     pub const COUNT: u8 = 6;
 }
 
@@ -72,7 +73,7 @@ impl Harness {
         harness
     }
 
-    /// Plays a relay that knows no cluster, so that the bot can create one.
+    /// Plays a relay that knows no cluster, so that the bot creates one.
     fn create_cluster(&mut self) {
         self.cluster.join(self.now);
         self.drain();
@@ -85,11 +86,12 @@ impl Harness {
             .bytes(&member)
             .bytes(KEYS[1].as_bytes())
             .bytes(&[]);
+
+        // G-9: the bot asks a second time within 4 s.
         self.step(opcode::RECEIVE, 0, &referral);
-        self.cluster
-            .create(self.now)
-            .expect("no cluster has capacity");
-        self.drain();
+        self.step(opcode::WAIT, 16, &[]);
+        self.step(opcode::RECEIVE, 0, &referral);
+        assert!(self.cluster.directory().is_some(), "no cluster was created");
     }
 
     fn connect(&mut self, key: BotId, ip: [u8; 4], credentials: &[u8]) {
@@ -142,7 +144,7 @@ impl Harness {
                     );
                 }
             }
-            // The remaining opcode lets time pass, as does an operation that does not apply.
+            // `WAIT` lets time pass, as does an operation that does not apply.
             _ => {
                 self.now.instant = self.now.instant + Duration::from_millis(250) * argument.into();
                 self.now.wall.0 += 250 * u64::from(argument);

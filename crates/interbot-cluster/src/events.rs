@@ -129,9 +129,6 @@ pub enum ClusterAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
-    /// No cluster has capacity for this bot. Either [`create`](super::Cluster::create) a cluster,
-    /// or [`join`](super::Cluster::join) again later.
-    NoCapacity,
     /// This bot entered a cluster, or the cluster's members changed. Carries the keys of all
     /// members.
     ///
@@ -203,11 +200,6 @@ pub enum ClusterEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// A bot may create a cluster only after being told that all clusters are full
-    /// ([`ClusterEvent::NoCapacity`]), because that response also tells the bot its own public
-    /// address. Call [`join`](super::Cluster::join) first.
-    #[error("cannot create a cluster before the relay has reported that none has capacity")]
-    CreateNotAllowed,
     /// This bot is not in a cluster, or has no link to its controller. Retry later.
     #[error("no link to the cluster controller")]
     NoController,

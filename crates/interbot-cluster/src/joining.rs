@@ -6,7 +6,8 @@
 //! applicant dials an entry point, which reports the arrival to the controller.
 
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
+use core::ops::Range;
 use core::time::Duration;
 
 use interbot::link::CloseCode;
@@ -17,7 +18,6 @@ use super::directory::{
     ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory,
 };
 use super::election::Term;
-use super::events::{ClusterError, ClusterEvent};
 use super::links::{LinkPurpose, MAX_PER_PREFIX};
 use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
@@ -28,6 +28,9 @@ const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of joining bots from which a cluster member expects a connection at the same
 /// time.
 const MAX_EXPECTED: usize = 64;
+/// How many milliseconds an applicant waits before it asks a second time whether any cluster has
+/// capacity (G-9).
+const SECOND_REQUEST_DELAY_MS: Range<u64> = 500..3_050;
 
 /// How far a bot has got in joining a cluster.
 pub(super) enum JoinState {
@@ -36,8 +39,6 @@ pub(super) enum JoinState {
     /// The bot is dialling the bootstrap server (the relay), waiting to be referred to a cluster,
     /// or waiting to redial.
     ContactingRelay,
-    /// The bootstrap server (the relay) reported that no cluster has room for this bot.
-    NoCapacity,
     /// The bot was referred to `controller`'s cluster, and is dialling its members one by one in
     /// order to join. `entry_points` holds the members not tried yet.
     Entering {
@@ -56,8 +57,9 @@ impl Cluster {
     /// Starts joining a cluster by contacting the bootstrap server (the relay). Does nothing if
     /// this bot is already in a cluster.
     ///
-    /// The bot retries until it emits [`ClusterEvent::MembersChanged`] or
-    /// [`ClusterEvent::NoCapacity`].
+    /// The bot retries until it is in a cluster, and then emits
+    /// [`MembersChanged`](crate::ClusterEvent::MembersChanged). If the relay reports twice that no
+    /// cluster has capacity, the bot creates one (G-9).
     pub fn join(&mut self, now: Now) {
         self.advance_clock(now);
         if self.membership.is_none()
@@ -69,25 +71,30 @@ impl Cluster {
         self.drive();
     }
 
-    /// Creates a cluster with this bot as its controller, and returns its id (G-9).
-    ///
-    /// A bootstrap relay that has just started knows no clusters yet, and so reports that none has
-    /// room. To avoid creating needless clusters, call [`join`](Self::join) once more after a few
-    /// seconds before calling this method.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError::CreateNotAllowed`] unless the latest attempt to join ended with
-    /// [`ClusterEvent::NoCapacity`].
-    pub fn create(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
-        self.advance_clock(now);
-        let is_allowed =
-            matches!(self.join_state, JoinState::NoCapacity) && self.membership.is_none();
-        if !is_allowed {
-            return Err(ClusterError::CreateNotAllowed);
+    /// Creates a cluster, but only after asking a second time. The random delay lets bots that
+    /// start together join the first one's cluster (G-9).
+    fn handle_no_capacity(&mut self, own_address: SocketAddr) {
+        if self.was_refused {
+            self.create_cluster(own_address);
+        } else {
+            self.was_refused = true;
+            self.contact_relay_after(SECOND_REQUEST_DELAY_MS);
         }
-        let address = self.address.ok_or(ClusterError::CreateNotAllowed)?;
+    }
 
+    /// Asks the relay for a cluster again, after a random delay in this range.
+    fn contact_relay_after(&mut self, delay_ms: Range<u64>) {
+        self.join_state = JoinState::ContactingRelay;
+
+        let delay_ms = delay_ms.start + self.random.below(delay_ms.end - delay_ms.start);
+        let due = self.now.instant + Duration::from_millis(delay_ms);
+        if let Some((relay, _)) = self.config.relay {
+            self.timers.set(Timer::Redial(relay), Some(due));
+        }
+    }
+
+    /// Creates a cluster with this bot as its controller.
+    fn create_cluster(&mut self, address: SocketAddr) {
         let founder = ClusterMember {
             key: self.own_id,
             address,
@@ -109,8 +116,6 @@ impl Cluster {
         let signed_directory =
             SignedDirectory::new(directory, Vec::new(), |bytes| self.sign("directory", bytes));
         self.enter_cluster(signed_directory, true);
-        self.drive();
-        Ok(cluster)
     }
 
     /// Handles the relay's REFERRAL message, which lists the cluster members to dial in order to
@@ -130,8 +135,7 @@ impl Cluster {
         self.address = Some(own_entry.address);
         self.close(link, CloseCode::GoingAway);
         if entry_points.is_empty() {
-            self.join_state = JoinState::NoCapacity;
-            self.notify(ClusterEvent::NoCapacity);
+            self.handle_no_capacity(own_entry.address);
         } else {
             self.join_state = JoinState::Entering {
                 controller,

@@ -174,6 +174,8 @@ pub struct Cluster {
     /// controller.
     address: Option<SocketAddr>,
     join_state: joining::JoinState,
+    /// Whether the relay has reported that no cluster has capacity since this bot began to join.
+    was_refused: bool,
     /// The nonce of this bot's latest request to join a cluster.
     join_nonce: [u8; 16],
     membership: Option<Box<membership::ClusterMembership>>,
@@ -232,6 +234,7 @@ impl Cluster {
             dial_failures: BTreeMap::new(),
             address: None,
             join_state: joining::JoinState::Idle,
+            was_refused: false,
             join_nonce: [0; 16],
             membership: None,
             recent_applicants: Vec::new(),

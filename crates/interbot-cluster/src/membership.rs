@@ -198,6 +198,7 @@ impl Cluster {
         );
 
         self.join_state = JoinState::Idle;
+        self.was_refused = false;
         let stored = signed_directory.stamp();
         self.membership = Some(ClusterMembership::new(signed_directory, election, now).into());
         self.persist_membership(AfterPersist::AnnounceDirectory(stored));

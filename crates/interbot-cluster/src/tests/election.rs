@@ -154,13 +154,6 @@ fn join_is_retried_until_bootstrap_relay_is_back_online() {
     net.run_for(20 * SECOND);
     net.start(RELAY);
     net.run_for(120 * SECOND);
-    let is_refused = net.bots[applicant]
-        .events
-        .contains(&ClusterEvent::NoCapacity);
-    assert!(is_refused || net.directory(applicant).is_some());
-    // The applicant may have reached the restarted relay before the controller did.
-    net.join(applicant);
-    net.run_for(2 * SECOND);
     assert!(net.directory(applicant).is_some());
 }
 
@@ -212,11 +205,7 @@ fn member_leaves_leaderless_cluster_and_contacts_bootstrap_relay() {
             .events
             .contains(&ClusterEvent::LeftCluster)
     );
-    assert!(
-        net.bots[remaining]
-            .events
-            .contains(&ClusterEvent::NoCapacity)
-    );
+    assert_eq!(net.lease_holders(), [remaining]);
 }
 
 #[test]

@@ -174,15 +174,8 @@ impl ClusterNetwork {
     pub(super) fn add_member(&mut self) -> usize {
         let bot = self.add();
         self.join(bot);
-        let is_refused = |net: &Self| net.bots[bot].events.contains(&ClusterEvent::NoCapacity);
-        self.run_until(Duration::from_secs(60), |net| {
-            net.directory(bot).is_some() || is_refused(net)
-        })
-        .expect("the bot joins or is refused");
-        if is_refused(self) {
-            self.with(bot, |cluster, now| cluster.create(now))
-                .expect("no cluster had capacity");
-        }
+        self.run_until(Duration::from_secs(60), |net| net.directory(bot).is_some())
+            .expect("the bot joins or creates a cluster");
         self.run_for(Duration::from_secs(1));
         bot
     }

@@ -366,9 +366,9 @@ fn controller_that_alters_key_lookup_is_detected_and_removed() {
     net.run_for(SECOND);
     assert!(is_convicted(&net, &members, controller));
     net.run_for(10 * SECOND);
-    assert_ne!(net.lease_holders(), [controller]);
-    assert_eq!(net.lease_holders().len(), 1);
-    let new = net.lease_holders()[0];
+    let new = net.controller(requester);
+    assert_ne!(new, controller);
+    assert!(net.lease_holders().contains(&new));
     assert!(
         net.directory(new)
             .expect("the bot is in a cluster")

@@ -9,11 +9,12 @@ use interbot_testkit::network::Simulation;
 
 use super::SECOND;
 use super::harness::{ClusterNetwork, RELAY};
+use crate::MAX_CLUSTER_SIZE;
 use crate::joining::JoinState;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
-use crate::{ClusterError, ClusterEvent, MAX_CLUSTER_SIZE};
 
+const JOIN: u8 = 80;
 const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
 const JOIN_STATUS: u8 = 84;
@@ -138,7 +139,7 @@ fn concurrent_joins_do_not_exceed_cluster_size() {
     for bot in &applicants {
         net.join(*bot);
     }
-    net.run_for(10 * SECOND);
+    net.run_for(30 * SECOND);
     assert_eq!(
         net.directory(first)
             .expect("the bot is in a cluster")
@@ -148,7 +149,7 @@ fn concurrent_joins_do_not_exceed_cluster_size() {
     );
     let refused = applicants
         .iter()
-        .filter(|bot| net.bots[**bot].events.contains(&ClusterEvent::NoCapacity))
+        .filter(|bot| net.controller(**bot) != first)
         .count();
     assert_eq!(refused, 9);
 }
@@ -410,18 +411,11 @@ fn pending_join_expires_if_bot_does_not_connect_within_one_minute() {
 }
 
 #[test]
-fn creating_cluster_fails_unless_relay_reported_all_clusters_full() {
+fn applicant_creates_a_cluster_after_two_refusals() {
     let mut net = new_network();
-    let applicant = net.add();
-    assert_eq!(
-        net.with(applicant, |cluster, now| cluster.create(now)),
-        Err(ClusterError::CreateNotAllowed)
-    );
     let founder = net.add_member();
-    assert_eq!(
-        net.with(founder, |cluster, now| cluster.create(now)),
-        Err(ClusterError::CreateNotAllowed)
-    );
+    assert_eq!(net.controller(founder), founder);
+    assert_eq!(net.traffic[&JOIN].0, 2);
 }
 
 #[test]

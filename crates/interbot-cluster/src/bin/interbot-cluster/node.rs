@@ -6,10 +6,9 @@ use std::time::Duration;
 use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
 use interbot_cluster::{Cluster, ClusterEvent, Directory, Host, HostEvent, MIN_BALLOTS};
-use interbot_host::random_seed;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::commands::Failure;
 use crate::output::{Output, printable};
@@ -31,9 +30,6 @@ pub(crate) struct Node {
     reported: Option<Directory>,
     /// The reason that was reported last for not reaching the relay.
     relay_problem: Option<String>,
-    /// Whether the relay has already answered once that no cluster has room.
-    was_refused: bool,
-    rejoin_at: Option<Instant>,
 }
 
 impl Node {
@@ -47,23 +43,18 @@ impl Node {
             is_quitting: false,
             reported: None,
             relay_problem: None,
-            was_refused: false,
-            rejoin_at: Some(Instant::now()),
         }
     }
 
     /// Runs until the user quits. The end of standard input does not stop the node.
     pub(crate) async fn run(mut self, mut lines: mpsc::Receiver<String>) -> Result<(), Error> {
         self.report_directory()?;
+        self.host.update(Cluster::join)?;
+
         while !self.is_quitting {
-            let rejoin = sleep_until(self.rejoin_at.unwrap_or_else(Instant::now));
             tokio::select! {
                 event = self.host.next_event() => self.handle_host_event(event?)?,
                 Some(line) = lines.recv() => self.handle_line(&line).await?,
-                () = rejoin, if self.rejoin_at.is_some() => {
-                    self.rejoin_at = None;
-                    self.host.update(Cluster::join)?;
-                }
             }
         }
         self.finish_messages().await
@@ -119,7 +110,6 @@ impl Node {
 
     fn handle_event(&mut self, event: ClusterEvent) -> Result<(), Error> {
         match event {
-            ClusterEvent::NoCapacity => self.handle_no_capacity(),
             ClusterEvent::MembersChanged(_) | ClusterEvent::ControllerChanged(_) => {
                 self.report_directory()
             }
@@ -170,26 +160,12 @@ impl Node {
         }
     }
 
-    /// Creates a cluster, after asking a second time. The random delay lets nodes that start
-    /// together join the first one's cluster.
-    fn handle_no_capacity(&mut self) -> Result<(), Error> {
-        self.was_refused = !self.was_refused;
-        if self.was_refused {
-            let delay = Duration::from_millis(500 + 10 * u64::from(random_seed()[0]));
-            self.rejoin_at = Some(Instant::now() + delay);
-        } else if self.host.update(Cluster::create)?.is_err() {
-            self.rejoin_at = Some(Instant::now());
-        }
-        Ok(())
-    }
-
     /// Prints how the directory differs from the one that was reported last.
     fn report_directory(&mut self) -> Result<(), Error> {
         let Some(new) = self.host.cluster().directory().cloned() else {
             return Ok(());
         };
         let Some(old) = self.reported.replace(new.clone()) else {
-            self.was_refused = false;
             self.relay_problem = None;
             return self.report_joined(&new);
         };
