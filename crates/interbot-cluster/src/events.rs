@@ -162,8 +162,7 @@ pub enum ClusterEvent {
     /// friend list. After verifying the sender's public key, call
     /// [`add_friend`](super::Cluster::add_friend) to accept its future requests.
     UnknownSender(BotId),
-    /// A messaging session with a bot on the friend list is established, so
-    /// [`send_text`](super::Cluster::send_text) can be used.
+    /// A messaging session with a bot on the friend list is established.
     FriendConnected {
         /// The public key of the friend that connected.
         friend: BotId,
@@ -177,6 +176,17 @@ pub enum ClusterEvent {
         friend: BotId,
         /// The content of the text message that the friend sent.
         text: Bytes,
+    },
+    /// A text that waited for a session has been dropped. It has certainly not arrived.
+    TextUnsent {
+        /// The recipient.
+        friend: BotId,
+        /// The text that was passed to [`send_text`](super::Cluster::send_text).
+        text: Bytes,
+        /// [`ClusterError::NotConnected`] if the friend did not answer,
+        /// [`ClusterError::InvalidFriend`] if it was removed, and otherwise what kept this bot from
+        /// sending.
+        reason: ClusterError,
     },
     /// A friend did not acknowledge a text before its link or session ended, or for a minute. The
     /// text is not sent again. It has probably not arrived, but the acknowledgement may be all that
@@ -213,8 +223,7 @@ pub enum ClusterError {
     /// full or the key is this bot's own.
     #[error("key is not on the friend list, or cannot be added (limit: {MAX_FRIENDS} friends)")]
     InvalidFriend,
-    /// There is no session with this friend. [`call`](super::Cluster::call) it, and wait for
-    /// [`ClusterEvent::FriendConnected`].
+    /// The friend has not answered a call. This occurs only in [`ClusterEvent::TextUnsent`].
     #[error("no session with this friend")]
     NotConnected,
     /// This bot exceeded the rate limit for messages sent via its cluster's controller (connection
@@ -232,6 +241,10 @@ pub enum ClusterError {
     /// texts. Retry later.
     #[error("too many texts are waiting for the friend's acknowledgement")]
     TooManyTexts,
+    /// [`MAX_UNSENT_TEXTS`](super::MAX_UNSENT_TEXTS) texts already wait for a session with the
+    /// friend. Retry after [`ClusterEvent::FriendConnected`] or [`ClusterEvent::TextUnsent`].
+    #[error("too many messages are waiting")]
+    TooManyUnsent,
 }
 
 /// Maximum number of public keys on a bot's friend list (the bots that it exchanges text messages

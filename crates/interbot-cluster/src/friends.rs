@@ -24,7 +24,7 @@ use interbot::{BotId, LinkId, Now};
 use super::directory::{address_bytes, read_address, sanitize_name};
 use super::events::{ClusterError, ClusterEvent, MAX_FRIENDS};
 use super::links::LinkPurpose;
-use super::message::{ClusterMessage, MAX_TEXT_LEN, SEALED_INFO};
+use super::message::{ClusterMessage, SEALED_INFO};
 use super::texts::{RESEND_INTERVAL, Segment, TextStream, Verdict};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
@@ -246,11 +246,13 @@ impl Cluster {
     }
 
     /// Removes `key` from the friend list, and ends any session with it. Texts that it has not
-    /// acknowledged are reported as [`ClusterEvent::TextUnconfirmed`].
+    /// acknowledged are reported as [`ClusterEvent::TextUnconfirmed`], and those that still wait
+    /// for it as [`ClusterEvent::TextUnsent`].
     pub fn remove_friend(&mut self, now: Now, key: &BotId) {
         self.advance_clock(now);
         if self.friends.remove(key).is_some() {
             self.friend_names.remove(key);
+            self.abandon_unsent(*key, ClusterError::InvalidFriend);
             self.end_session(key);
             self.persist_friend(key);
         }
@@ -288,34 +290,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends `text` to a [connected](ClusterEvent::FriendConnected) friend.
-    ///
-    /// The friend's bot receives the text at most once. Unless it acknowledges the text, this bot
-    /// emits [`ClusterEvent::TextUnconfirmed`]. Texts are kept in memory only, so check
-    /// [`unconfirmed_texts`](Self::unconfirmed_texts) before stopping.
-    ///
-    /// # Errors
-    ///
-    /// After an error, the text has not been sent.
-    ///
-    /// - [`ClusterError::EmptyText`] or [`ClusterError::TextTooLong`] unless `text` has 1 to
-    ///   [`MAX_TEXT_LEN`] bytes.
-    /// - [`ClusterError::NotConnected`] if there is no session with `friend`.
-    /// - [`ClusterError::TooManyTexts`] if `friend` is behind with its acknowledgements.
-    /// - [`ClusterError::NoController`] or [`ClusterError::RateLimited`] if the session is routed
-    ///   and the controller cannot be used now.
-    pub fn send_text(&mut self, now: Now, friend: &BotId, text: &[u8]) -> Result<(), ClusterError> {
-        self.advance_clock(now);
-        if text.is_empty() {
-            return Err(ClusterError::EmptyText);
-        }
-        if text.len() > MAX_TEXT_LEN {
-            return Err(ClusterError::TextTooLong);
-        }
-
-        self.send_next_text(*friend, Bytes::copy_from_slice(text))?;
-        self.drive();
-        Ok(())
+    /// Returns `true` if the session with `friend` has a path.
+    pub(super) fn is_connected(&self, friend: &BotId) -> bool {
+        self.sessions
+            .get(friend)
+            .is_some_and(FriendSession::is_connected)
     }
 
     /// Returns the texts that have been sent, and neither acknowledged nor reported as
@@ -648,6 +627,7 @@ impl Cluster {
             let password = self.new_password();
             self.start_session(friend, password, peer_password);
             self.notify(ClusterEvent::FriendUnreachable(friend));
+            self.abandon_unsent(friend, ClusterError::NotConnected);
         } else {
             self.lose_session(friend);
         }
@@ -687,7 +667,11 @@ impl Cluster {
 
     /// Sends `text` on the newest path, because an older link may lead to a friend that has
     /// restarted since.
-    fn send_next_text(&mut self, friend: BotId, text: Bytes) -> Result<(), ClusterError> {
+    pub(super) fn send_next_text(
+        &mut self,
+        friend: BotId,
+        text: Bytes,
+    ) -> Result<(), ClusterError> {
         let session = self.sessions.get(&friend);
         let newest = session.and_then(|session| session.paths.last());
         let (path, stream) = newest.ok_or(ClusterError::NotConnected)?;
@@ -832,6 +816,7 @@ impl Cluster {
     pub(super) fn lose_session(&mut self, friend: BotId) {
         self.end_session(&friend);
         self.notify(ClusterEvent::FriendUnreachable(friend));
+        self.abandon_unsent(friend, ClusterError::NotConnected);
     }
 
     /// Removes the session with a friend, closes its links and reports its unacknowledged texts.

@@ -48,6 +48,7 @@ extern crate std;
 pub mod spec {}
 
 mod broadcast;
+mod calls;
 mod directory;
 mod election;
 mod events;
@@ -91,6 +92,7 @@ use interbot::{BotId, Identity, Instant, LinkId, Now};
 use links::{ClusterLink, LinkPurpose};
 use message::ClusterMessage;
 
+pub use calls::MAX_UNSENT_TEXTS;
 pub use directory::{
     ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, MAX_NAME_LEN, handle,
 };
@@ -191,6 +193,8 @@ pub struct Cluster {
     friends: BTreeMap<BotId, friends::CallNumbers>,
     friend_names: BTreeMap<BotId, String>,
     sessions: BTreeMap<BotId, friends::FriendSession>,
+    /// The texts that wait for a session, by recipient.
+    unsent: BTreeMap<BotId, Vec<Bytes>>,
     unknown_sender_limit: TokenBucket,
     /// Rate limiter for the messages that this bot sends via its cluster's controller, which would
     /// drop any excess (G-18).
@@ -244,6 +248,7 @@ impl Cluster {
             friends: BTreeMap::new(),
             friend_names: BTreeMap::new(),
             sessions: BTreeMap::new(),
+            unsent: BTreeMap::new(),
             unknown_sender_limit: TokenBucket::new(UNKNOWN_SENDER_RATE, now.instant),
             send_limit: TokenBucket::new(broadcast::MEMBER_SEND_RATE, now.instant),
             lookup: None,
@@ -625,6 +630,7 @@ impl Cluster {
                 self.handle_timer(timer);
             }
 
+            self.flush_unsent();
             self.update_directory();
             self.maintain_links();
             self.schedule_election_timer();

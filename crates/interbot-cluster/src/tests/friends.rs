@@ -49,7 +49,7 @@ pub(super) fn call(net: &mut ClusterNetwork, from: usize, to: usize) {
 pub(super) fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
     let friend = net.id(to);
     net.with(from, |cluster, now| cluster.send_text(now, &friend, text))
-        .expect("the friends are connected");
+        .expect("the text is accepted");
 }
 
 /// Returns the texts that a bot has received, with their senders.

@@ -10,7 +10,7 @@ use super::SECOND;
 use super::friends::{befriend, call, is_connected, new_network, received_texts, send_text};
 use super::harness::{ClusterNetwork, Frame, message_number};
 use crate::links::LinkPurpose;
-use crate::{ClusterError, ClusterEvent, MAX_TEXT_LEN, MAX_UNCONFIRMED_TEXTS};
+use crate::{ClusterError, ClusterEvent, MAX_TEXT_LEN, MAX_UNCONFIRMED_TEXTS, MAX_UNSENT_TEXTS};
 
 const SEALED: u8 = 92;
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -22,7 +22,9 @@ fn received(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
 
 fn reported(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
     let text = |event: &ClusterEvent| match event {
-        ClusterEvent::TextUnconfirmed { text, .. } => Some(text.clone()),
+        ClusterEvent::TextUnconfirmed { text, .. } | ClusterEvent::TextUnsent { text, .. } => {
+            Some(text.clone())
+        }
         _ => None,
     };
     net.bots[bot].events.iter().filter_map(text).collect()
@@ -183,7 +185,8 @@ fn text_is_delivered_once_or_reported_under_random_faults() {
             let (bot, friend) = (writers[side].bot, net.id(writers[side].friend));
             match net.env.rng.u8(..20) {
                 0 => {
-                    let texts = net.cluster(bot).unconfirmed_texts();
+                    let cluster = net.cluster(bot);
+                    let texts = cluster.unconfirmed_texts().chain(cluster.unsent_texts());
                     forgotten[side].extend(texts.map(|(_, text)| text.clone()));
                     net.start(bot);
                 }
@@ -289,4 +292,31 @@ fn texts_for_a_friend_that_hangs_are_bounded_and_reported() {
     net.run_for(65 * SECOND);
     assert_eq!(reported(&net, ann).len(), MAX_UNCONFIRMED_TEXTS);
     assert_eq!(net.cluster(ann).links_of(LinkPurpose::Friend), []);
+}
+
+#[test]
+fn unsent_texts_are_bounded_and_reported_when_the_friend_is_removed() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    let friend = net.id(bob);
+    net.crash(bob);
+    net.bots[ann].events.clear();
+
+    for _ in 0..MAX_UNSENT_TEXTS {
+        send_text(&mut net, ann, bob, b"x");
+    }
+    let result = net.with(ann, |cluster, now| cluster.send_text(now, &friend, b"x"));
+    assert_eq!(result, Err(ClusterError::TooManyUnsent));
+
+    net.with(ann, |cluster, now| cluster.remove_friend(now, &friend));
+    let result = net.with(ann, |cluster, now| cluster.send_text(now, &friend, b"x"));
+    assert_eq!(result, Err(ClusterError::InvalidFriend));
+
+    net.run_for(70 * SECOND);
+    let unsent = ClusterEvent::TextUnsent {
+        friend,
+        text: "x".into(),
+        reason: ClusterError::InvalidFriend,
+    };
+    assert_eq!(net.bots[ann].events, vec![unsent; MAX_UNSENT_TEXTS]);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
-use interbot_cluster::{ClusterError, MAX_TEXT_LEN};
+use interbot_cluster::ClusterError;
 use serde_json::json;
 
 use crate::node::{Node, cluster_name};
@@ -19,8 +19,6 @@ const HELP: &str = "\
 /msg FRIEND TEXT  send a message; FRIEND is a name, handle or id
 /quit             exit";
 
-/// Maximum number of messages that wait for a connection to one friend.
-const MAX_UNSENT: usize = 16;
 /// How often, and at which interval, a command is repeated that cannot be executed yet.
 const RETRIES: u32 = 25;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -49,6 +47,9 @@ impl From<ClusterError> for Failure {
             }
             ClusterError::RateLimited | ClusterError::LookupInProgress => {
                 Error::new(ErrorKind::Busy, error).with_hint("try again in a few seconds")
+            }
+            ClusterError::TooManyUnsent => {
+                invalid(error).with_hint("wait until the friend answers")
             }
             _ => invalid(error),
         })
@@ -199,7 +200,7 @@ impl Node {
 
     fn remove_friend(&mut self, id: BotId) -> Result<(), Failure> {
         let handle = self.friend_handle(&id);
-        self.abandon_unsent(id, "the friend was removed before it answered")?;
+        self.removed.insert(id, handle.clone());
         self.host
             .update(|cluster, now| cluster.remove_friend(now, &id))?;
         self.connected.remove(&id);
@@ -229,34 +230,9 @@ impl Node {
         }
     }
 
-    /// Sends a message, or calls the friend and keeps the message until it has answered.
-    pub(crate) fn send(&mut self, friend: BotId, text: &str) -> Result<(), Failure> {
-        if text.len() > MAX_TEXT_LEN {
-            return Err(ClusterError::TextTooLong.into());
-        }
-
-        // A message must not overtake those that are already waiting.
-        if let Some(waiting) = self.unsent.get_mut(&friend) {
-            if waiting.len() >= MAX_UNSENT {
-                return Err(refused(
-                    "too many messages are waiting",
-                    "wait until the friend answers",
-                ));
-            }
-            waiting.push(text.into());
-            return Ok(());
-        }
-
-        let result = self
-            .host
-            .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))?;
-        if result != Err(ClusterError::NotConnected) {
-            return Ok(result?);
-        }
-
+    fn send(&mut self, friend: BotId, text: &str) -> Result<(), Failure> {
         self.host
-            .update(|cluster, now| cluster.call(now, friend))??;
-        self.unsent.entry(friend).or_default().push(text.into());
+            .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))??;
         Ok(())
     }
 }

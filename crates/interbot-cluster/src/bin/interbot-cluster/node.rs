@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
-use interbot_cluster::{Cluster, ClusterEvent, Directory, Host, HostEvent, MIN_BALLOTS};
+use interbot_cluster::{
+    Cluster, ClusterError, ClusterEvent, Directory, Host, HostEvent, MIN_BALLOTS,
+};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::commands::Failure;
 use crate::output::{Output, printable};
 
 /// How long a node that quits waits for its messages to be acknowledged.
@@ -22,8 +23,8 @@ pub(crate) struct Node {
     pub(crate) host: Host,
     pub(crate) id: BotId,
     pub(crate) output: Output,
-    /// Messages that wait for a connection to their recipient.
-    pub(crate) unsent: BTreeMap<BotId, Vec<String>>,
+    /// The handles of removed friends, whose last messages are reported after the removal.
+    pub(crate) removed: BTreeMap<BotId, String>,
     pub(crate) connected: BTreeSet<BotId>,
     pub(crate) is_quitting: bool,
     /// The directory that was reported last.
@@ -38,7 +39,7 @@ impl Node {
             host,
             id,
             output,
-            unsent: BTreeMap::new(),
+            removed: BTreeMap::new(),
             connected: BTreeSet::new(),
             is_quitting: false,
             reported: None,
@@ -65,9 +66,9 @@ impl Node {
         let deadline = Instant::now() + QUIT_TIMEOUT;
         loop {
             self.handle_events_for(QUIT_CHECK_INTERVAL).await?;
-            let is_finished =
-                self.unsent.is_empty() && self.host.cluster().unconfirmed_texts().next().is_none();
-            if is_finished || Instant::now() >= deadline {
+            let cluster = self.host.cluster();
+            let mut remaining = cluster.unsent_texts().chain(cluster.unconfirmed_texts());
+            if remaining.next().is_none() || Instant::now() >= deadline {
                 break;
             }
         }
@@ -75,8 +76,8 @@ impl Node {
         for (friend, text) in self.host.cluster().unconfirmed_texts() {
             self.report_unconfirmed(friend, text)?;
         }
-        while let Some((&friend, _)) = self.unsent.first_key_value() {
-            self.abandon_unsent(friend, "this node quit before the friend answered")?;
+        for (friend, text) in self.host.cluster().unsent_texts() {
+            self.report_undelivered(friend, text, "this node quit before the friend answered")?;
         }
         Ok(())
     }
@@ -144,6 +145,11 @@ impl Node {
                 self.handle_connected(friend, is_direct)
             }
             ClusterEvent::FriendUnreachable(friend) => self.handle_unreachable(friend),
+            ClusterEvent::TextUnsent {
+                friend,
+                text,
+                reason,
+            } => self.report_unsent(&friend, &text, reason),
             ClusterEvent::TextUnconfirmed { friend, text } => {
                 self.report_unconfirmed(&friend, &text)
             }
@@ -263,15 +269,6 @@ impl Node {
                 &format!("connected to {name} {route}"),
             )?;
         }
-
-        for text in self.unsent.remove(&friend).unwrap_or_default() {
-            match self.send(friend, &text) {
-                Err(Failure::Refused(error)) => {
-                    self.report_undelivered(&friend, &text, &error.message)?
-                }
-                result => self.report(result)?,
-            }
-        }
         Ok(())
     }
 
@@ -282,18 +279,25 @@ impl Node {
             self.output
                 .emit("disconnected", fields, &format!("disconnected from {name}"))?;
         }
-        self.abandon_unsent(friend, "that node is offline, or has not added this one")
-    }
-
-    /// Reports and drops the messages that wait for a connection to `friend`.
-    pub(crate) fn abandon_unsent(&mut self, friend: BotId, cause: &str) -> Result<(), Error> {
-        for text in self.unsent.remove(&friend).unwrap_or_default() {
-            self.report_undelivered(&friend, &text, cause)?;
-        }
         Ok(())
     }
 
-    fn report_undelivered(&self, friend: &BotId, text: &str, cause: &str) -> Result<(), Error> {
+    fn report_unsent(
+        &self,
+        friend: &BotId,
+        text: &[u8],
+        reason: ClusterError,
+    ) -> Result<(), Error> {
+        let cause = match reason {
+            ClusterError::NotConnected => "that node is offline, or has not added this one",
+            ClusterError::InvalidFriend => "the friend was removed before it answered",
+            _ => &reason.to_string(),
+        };
+        self.report_undelivered(friend, text, cause)
+    }
+
+    fn report_undelivered(&self, friend: &BotId, text: &[u8], cause: &str) -> Result<(), Error> {
+        let text = String::from_utf8_lossy(text);
         let message = format!("not delivered to {}: {text}", self.friend_handle(friend));
         self.output
             .error(&Error::new(ErrorKind::Timeout, message).with_hint(cause))
@@ -301,13 +305,15 @@ impl Node {
 
     fn report_unconfirmed(&self, friend: &BotId, text: &[u8]) -> Result<(), Error> {
         let cause = "that node did not acknowledge it; it may have arrived all the same";
-        self.report_undelivered(friend, &String::from_utf8_lossy(text), cause)
+        self.report_undelivered(friend, text, cause)
     }
 
     /// Returns a friend's name and id prefix, in the form of a handle.
     pub(crate) fn friend_handle(&self, friend: &BotId) -> String {
-        let name = self.host.cluster().friend_name(friend).unwrap_or_default();
-        interbot_cluster::handle(name, friend)
+        match self.host.cluster().friend_name(friend) {
+            Some(name) => interbot_cluster::handle(name, friend),
+            None => self.removed.get(friend).cloned().unwrap_or_default(),
+        }
     }
 }
 
