@@ -12,7 +12,7 @@ use core::net::SocketAddr;
 use bytes::Bytes;
 use interbot::address::is_public;
 use interbot::internal::storage;
-use interbot::link::PeerError;
+use interbot::link::{CloseCode, PeerError};
 use interbot::macros::{debug, trace, warn};
 use interbot::{BotId, Instant, LinkId};
 
@@ -214,6 +214,13 @@ impl Cluster {
         self.join_state = JoinState::ContactingRelay;
         self.persist(MEMBERSHIP_KEY, Bytes::new());
         self.notify(ClusterEvent::LeftCluster);
+
+        // G-1: the relay learns a peer's role in the handshake, so a former controller needs a new
+        // link to apply. That also holds if it is still dialling.
+        let mut links = self.links.iter();
+        if let Some((&link, _)) = links.find(|(_, state)| state.purpose == LinkPurpose::Relay) {
+            self.close(link, CloseCode::GoingAway);
+        }
     }
 
     /// Restarts the timeout of ten lease durations after which this bot leaves a cluster that has

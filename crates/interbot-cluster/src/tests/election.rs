@@ -209,6 +209,22 @@ fn member_leaves_leaderless_cluster_and_contacts_bootstrap_relay() {
 }
 
 #[test]
+fn controller_that_has_left_its_cluster_joins_again() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let ann = net.add_member();
+    let ben = net.add_member();
+
+    net.crash(ben);
+    net.run_for(340 * SECOND);
+    assert!(net.bots[ann].events.contains(&ClusterEvent::LeftCluster));
+    assert_eq!(net.lease_holders(), [ann]);
+
+    net.start(ben);
+    net.run_for(180 * SECOND);
+    assert_eq!(net.directory(ben), net.directory(ann));
+}
+
+#[test]
 fn leaving_cluster_emits_left_cluster_event_once() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(3);
@@ -410,10 +426,12 @@ fn leases_never_overlap_under_random_faults() {
             if !net.env.is_up(*bot) {
                 net.start(*bot);
             }
+            net.join(*bot);
         }
         net.run_for(90 * SECOND);
-        // All members may have left, if the cluster had no controller for too long.
-        let all_left = members.iter().all(|bot| net.directory(*bot).is_none());
-        assert_eq!(net.lease_holders().is_empty(), all_left, "seed {seed}");
+        for bot in members {
+            let controller = net.controller(bot);
+            assert!(net.lease_holders().contains(&controller), "seed {seed}");
+        }
     }
 }
