@@ -259,11 +259,13 @@ impl Cluster {
                     && membership.is_responsive(now, &member.key)
             };
             entry_points.extend(directory.members.iter().filter(is_eligible).cloned());
-            if entry_points.is_empty() {
-                entry_points.extend(directory.get(&self.own_id).cloned());
-            }
             self.random
-                .retain_sample(&mut entry_points, MAX_ENTRY_POINTS);
+                .retain_sample(&mut entry_points, MAX_ENTRY_POINTS - 1);
+
+            // The members may all be behind firewalls. The applicant tries the first entry last.
+            if let Some(own_entry) = directory.get(&self.own_id) {
+                entry_points.insert(0, own_entry.clone());
+            }
 
             if !is_member {
                 self.expect_applicant(applicant.clone());

@@ -175,7 +175,7 @@ fn relay_asks_all_controllers_for_capacity_on_join() {
 }
 
 #[test]
-fn new_bot_joins_through_controller_only_if_cluster_has_no_other_member() {
+fn new_bot_joins_through_controller_only_as_last_resort() {
     let mut net = new_network();
     let founder = net.add_member();
     assert_eq!(start_joining(&mut net).1, founder);
@@ -187,9 +187,10 @@ fn new_bot_joins_through_controller_only_if_cluster_has_no_other_member() {
         let JoinState::Entering { entry_points, .. } = &net.cluster(applicant).join_state else {
             panic!("the applicant is not dialling an entry point")
         };
-        assert_eq!(1 + entry_points.len(), others.min(3));
+        assert_eq!(entry_points.len(), others.min(2));
+        assert_eq!(entry_points[0].key, net.id(founder));
         assert!(
-            entry_points
+            entry_points[1..]
                 .iter()
                 .all(|candidate| candidate.key != net.id(founder)
                     && candidate.key != net.id(entry_point))
@@ -453,4 +454,15 @@ fn cluster_grows_to_maximum_size_and_no_further() {
             .all(|bot| cluster(*bot) == cluster(members[0]))
     );
     assert_ne!(cluster(refused).cluster, cluster(members[0]).cluster);
+}
+
+#[test]
+fn members_behind_firewalls_block_no_join() {
+    let mut net = new_network();
+    let founder = net.add_member();
+    for _ in 0..5 {
+        let member = net.add_member();
+        assert_eq!(net.controller(member), founder);
+        net.bots[member].is_behind_nat = true;
+    }
 }
