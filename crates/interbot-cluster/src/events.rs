@@ -129,6 +129,12 @@ pub enum ClusterAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
+    /// The relay referred this bot to a cluster, but each of its entry points was unreachable or
+    /// did not admit the bot. The bot asks the relay again after 2 to 6 s, so the event can recur.
+    JoinFailed {
+        /// The addresses of the one to three entry points.
+        tried: Vec<SocketAddr>,
+    },
     /// This bot entered a cluster, or the cluster's members changed. Carries the keys of all
     /// members.
     ///

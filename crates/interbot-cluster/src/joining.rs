@@ -18,6 +18,7 @@ use super::directory::{
     ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory,
 };
 use super::election::Term;
+use super::events::ClusterEvent;
 use super::links::{LinkPurpose, MAX_PER_PREFIX};
 use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
@@ -31,6 +32,9 @@ const MAX_EXPECTED: usize = 64;
 /// How many milliseconds an applicant waits before it asks a second time whether any cluster has
 /// capacity (G-9).
 const SECOND_REQUEST_DELAY_MS: Range<u64> = 500..3_050;
+/// How many milliseconds an applicant waits after all entry points have failed. This keeps it
+/// within the relay's limit per source prefix (G-4).
+const RETRY_DELAY_MS: Range<u64> = 2_000..6_000;
 
 /// How far a bot has got in joining a cluster.
 pub(super) enum JoinState {
@@ -44,6 +48,7 @@ pub(super) enum JoinState {
     Entering {
         controller: BotId,
         entry_points: Vec<ClusterMember>,
+        tried: Vec<SocketAddr>,
     },
 }
 
@@ -57,9 +62,9 @@ impl Cluster {
     /// Starts joining a cluster by contacting the bootstrap server (the relay). Does nothing if
     /// this bot is already in a cluster.
     ///
-    /// The bot retries until it is in a cluster, and then emits
-    /// [`MembersChanged`](crate::ClusterEvent::MembersChanged). If the relay reports twice that no
-    /// cluster has capacity, the bot creates one (G-9).
+    /// The bot retries until it is in a cluster, and then emits [`ClusterEvent::MembersChanged`].
+    /// If the relay reports twice that no cluster has capacity, the bot creates one (G-9). A
+    /// referral that leads nowhere is reported as [`ClusterEvent::JoinFailed`].
     pub fn join(&mut self, now: Now) {
         self.advance_clock(now);
         if self.membership.is_none()
@@ -140,6 +145,7 @@ impl Cluster {
             self.join_state = JoinState::Entering {
                 controller,
                 entry_points,
+                tried: Vec::new(),
             };
             self.dial_next_entry_point();
         }
@@ -151,12 +157,14 @@ impl Cluster {
         let JoinState::Entering {
             controller,
             entry_points,
+            tried,
         } = &mut self.join_state
         else {
             return;
         };
         let controller = *controller;
         if let Some(member) = entry_points.pop() {
+            tried.push(member.address);
             let arrival = self.sign_arrival(&controller);
             return self.dial(
                 member.key,
@@ -166,10 +174,9 @@ impl Cluster {
             );
         }
 
-        self.join_state = JoinState::ContactingRelay;
-        if let Some((relay, _)) = self.config.relay {
-            self.schedule_redial(relay);
-        }
+        let tried = core::mem::take(tried);
+        self.notify(ClusterEvent::JoinFailed { tried });
+        self.contact_relay_after(RETRY_DELAY_MS);
     }
 
     /// Returns the signature with which this bot, while joining, proves that it has connected to a

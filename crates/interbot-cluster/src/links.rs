@@ -478,7 +478,7 @@ impl Cluster {
     }
 
     /// Delays the next dial to `peer`, with exponential backoff.
-    pub(super) fn schedule_redial(&mut self, peer: BotId) {
+    fn schedule_redial(&mut self, peer: BotId) {
         let failures = self.dial_failures.entry(peer).or_default();
         let wait = backoff::delay(
             self.config.lease / 30,

@@ -9,10 +9,10 @@ use interbot_testkit::network::Simulation;
 
 use super::SECOND;
 use super::harness::{ClusterNetwork, RELAY};
-use crate::MAX_CLUSTER_SIZE;
 use crate::joining::JoinState;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
+use crate::{ClusterEvent, MAX_CLUSTER_SIZE};
 
 const JOIN: u8 = 80;
 const AVAILABILITY: u8 = 81;
@@ -465,4 +465,27 @@ fn members_behind_firewalls_block_no_join() {
         assert_eq!(net.controller(member), founder);
         net.bots[member].is_behind_nat = true;
     }
+}
+
+#[test]
+fn applicant_that_reaches_no_entry_point_reports_it_and_keeps_trying() {
+    let mut net = new_network();
+    let founder = net.add_member();
+    net.bots[founder].is_behind_nat = true;
+
+    let (applicant, _) = start_joining(&mut net);
+    net.run_for(SECOND);
+    let tried = vec![(net.bots[founder].ip, 7700).into()];
+    assert_eq!(
+        net.bots[applicant].events,
+        [ClusterEvent::JoinFailed { tried }]
+    );
+
+    net.traffic.clear();
+    net.run_for(2 * SECOND);
+    assert!(!net.traffic.contains_key(&JOIN));
+
+    net.bots[founder].is_behind_nat = false;
+    net.run_for(5 * SECOND);
+    assert_eq!(net.controller(applicant), founder);
 }

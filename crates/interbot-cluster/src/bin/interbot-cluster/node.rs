@@ -1,6 +1,7 @@
 //! A node's main loop, and its reactions to events.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use interbot::BotId;
@@ -31,6 +32,8 @@ pub(crate) struct Node {
     reported: Option<Directory>,
     /// The reason that was reported last for not reaching the relay.
     relay_problem: Option<String>,
+    /// Whether a failure to join has been reported since this node was last in a cluster.
+    is_join_failure_reported: bool,
 }
 
 impl Node {
@@ -44,6 +47,7 @@ impl Node {
             is_quitting: false,
             reported: None,
             relay_problem: None,
+            is_join_failure_reported: false,
         }
     }
 
@@ -111,6 +115,7 @@ impl Node {
 
     fn handle_event(&mut self, event: ClusterEvent) -> Result<(), Error> {
         match event {
+            ClusterEvent::JoinFailed { tried } => self.report_join_failure(&tried),
             ClusterEvent::MembersChanged(_) | ClusterEvent::ControllerChanged(_) => {
                 self.report_directory()
             }
@@ -166,6 +171,22 @@ impl Node {
         }
     }
 
+    fn report_join_failure(&mut self, tried: &[SocketAddr]) -> Result<(), Error> {
+        if self.is_join_failure_reported {
+            return Ok(());
+        }
+        self.is_join_failure_reported = true;
+
+        let tried: Vec<_> = tried.iter().map(SocketAddr::to_string).collect();
+        let message = format!(
+            "cannot join a cluster: its members are unreachable or refuse this node (tried {})",
+            tried.join(", ")
+        );
+        let hint = "ask their owners whether these ports are open; this node keeps trying";
+        self.output
+            .error(&Error::new(ErrorKind::Io, message).with_hint(hint))
+    }
+
     /// Prints how the directory differs from the one that was reported last.
     fn report_directory(&mut self) -> Result<(), Error> {
         let Some(new) = self.host.cluster().directory().cloned() else {
@@ -173,6 +194,7 @@ impl Node {
         };
         let Some(old) = self.reported.replace(new.clone()) else {
             self.relay_problem = None;
+            self.is_join_failure_reported = false;
             return self.report_joined(&new);
         };
 
