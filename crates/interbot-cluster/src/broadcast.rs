@@ -57,6 +57,17 @@ impl Cluster {
         }
     }
 
+    /// Handles a CONTROLLERS message from the relay, whose first entry is this bot's successor.
+    pub(super) fn handle_successors(&mut self, controllers: Vec<ClusterMember>) {
+        self.successor = controllers.first().map(|controller| controller.key);
+
+        // Make room for the successor.
+        if self.known_controllers.len() >= MAX_KNOWN_CONTROLLERS {
+            self.known_controllers.pop_last();
+        }
+        self.handle_controllers(controllers);
+    }
+
     /// Handles a CONTROLLERS message by remembering the listed controllers of other clusters.
     pub(super) fn handle_controllers(&mut self, controllers: Vec<ClusterMember>) {
         for controller in controllers {

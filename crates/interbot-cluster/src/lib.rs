@@ -130,6 +130,8 @@ enum Timer {
     /// The deadline for the cluster controllers to tell the bootstrap relay whether they have room
     /// for this joining bot (G-4).
     PendingJoin(BotId),
+    /// The relay's next repetition of CONTROLLERS (G-20).
+    Successors,
     /// The timeout of a connection request to this friend, or the idle timeout of a relayed
     /// messaging session with it.
     Session(BotId),
@@ -189,6 +191,8 @@ pub struct Cluster {
     pending_joins: BTreeMap<BotId, relay::PendingJoin>,
     /// Controllers of other clusters that this bot can dial.
     known_controllers: BTreeMap<BotId, ClusterMember>,
+    /// The first controller in the relay's latest list, to which this bot keeps a link (G-20).
+    successor: Option<BotId>,
     plumtree: Plumtree,
     friends: BTreeMap<BotId, friends::CallNumbers>,
     friend_names: BTreeMap<BotId, String>,
@@ -244,6 +248,7 @@ impl Cluster {
             recent_applicants: Vec::new(),
             pending_joins: BTreeMap::new(),
             known_controllers: BTreeMap::new(),
+            successor: None,
             plumtree: Plumtree::default(),
             friends: BTreeMap::new(),
             friend_names: BTreeMap::new(),
@@ -515,7 +520,10 @@ impl Cluster {
             }
 
             // The overlay of controllers.
-            (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(controllers)) => {
+            (LinkPurpose::Relay, M::Controllers(controllers)) => {
+                self.handle_successors(controllers)
+            }
+            (LinkPurpose::Controller, M::Controllers(controllers)) => {
                 // G-20: any bot can open a controller link, and would fill the list with itself.
                 if is_dialled {
                     self.handle_controllers(controllers);
@@ -656,6 +664,7 @@ impl Cluster {
             Timer::Redial(_) => {}
             Timer::Applicant(key) => self.reject_applicant(key),
             Timer::PendingJoin(key) => self.finish_join(key, true),
+            Timer::Successors => self.send_successors(),
             Timer::Session(friend) => self.lose_session(friend),
             Timer::Texts(friend) => self.handle_texts_timer(friend),
             Timer::Poll(requester) => {

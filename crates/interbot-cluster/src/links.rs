@@ -17,6 +17,7 @@ use interbot::macros::debug;
 use interbot::{BotId, LinkId, Now};
 use subtle::ConstantTimeEq;
 
+use super::directory::ClusterMember;
 use super::events::{ClusterAction, ClusterEvent, Incoming};
 use super::joining::JoinState;
 use super::key_lookup::MAX_BALLOTS;
@@ -460,7 +461,7 @@ impl Cluster {
                 return self.handle_friend_link_down(link, link_state.peer);
             }
             LinkPurpose::Friend => return self.handle_friend_dial_failed(link_state.peer),
-            // Forget an unreachable controller. CONTROLLERS messages will supply others.
+            // Forget an unreachable controller. The relay lists it again if it still is one.
             LinkPurpose::Controller if !link_state.is_open => {
                 self.known_controllers.remove(&link_state.peer);
                 return;
@@ -569,39 +570,65 @@ impl Cluster {
 
         if is_controller {
             desired.extend(relay);
-            let controller_links = || {
-                self.links.values().filter(|link_state| {
-                    link_state.is_open && link_state.purpose == LinkPurpose::Controller
-                })
-            };
-            let others = self.known_controllers.values().filter(|member| {
-                controller_links().all(|link_state| link_state.peer != member.key)
-            });
-
-            // G-20: count only outbound links, because an attacker could eclipse this bot with
-            // inbound ones.
-            let outbound = controller_links().filter(|link_state| link_state.is_dialled);
-            let missing = TARGET_CONTROLLER_LINKS.saturating_sub(outbound.count());
-            desired.extend(
-                others
-                    .take(missing)
-                    .map(|member| (member.key, member.address, LinkPurpose::Controller)),
-            );
+            for controller in self.missing_controllers() {
+                desired.push((controller.key, controller.address, LinkPurpose::Controller));
+            }
         }
         desired
+    }
+
+    /// Returns the controllers to dial: the successor unless it is linked, and as many others as
+    /// this bot then lacks outbound links (G-20).
+    fn missing_controllers(&self) -> Vec<&ClusterMember> {
+        let (mut missing, others): (Vec<_>, Vec<_>) = self
+            .known_controllers
+            .values()
+            .filter(|other| {
+                self.link_with(&other.key, LinkPurpose::Controller)
+                    .is_none()
+            })
+            .partition(|other| Some(other.key) == self.successor);
+
+        // Count only outbound links, because an attacker could eclipse this bot with inbound ones.
+        let outbound = self.outbound_controller_links().len() + missing.len();
+        let lacking = TARGET_CONTROLLER_LINKS.saturating_sub(outbound);
+        missing.extend(others.into_iter().take(lacking));
+        missing
+    }
+
+    /// Returns the open links to controllers that this bot has dialled, oldest first.
+    pub(super) fn outbound_controller_links(&self) -> Vec<(LinkId, BotId)> {
+        let mut links = self.links_of(LinkPurpose::Controller);
+        links.retain(|(link, _)| self.links[link].is_dialled);
+        links
     }
 
     /// Closes the links that are no longer needed, and dials the missing ones.
     pub(super) fn maintain_links(&mut self) {
         if self.is_relay() {
-            return;
+            return self.schedule_successors();
         }
 
         let desired = self.desired_links();
         self.dial_failures
             .retain(|key, _| desired.iter().any(|(desired, ..)| desired == key));
         self.close_obsolete_links(&desired);
+        self.close_surplus_controller_link();
         self.dial_missing_links(&desired);
+    }
+
+    /// Closes the oldest outbound link to a controller if there are too many, as there are after
+    /// dialling a new successor.
+    fn close_surplus_controller_link(&mut self) {
+        let outbound = self.outbound_controller_links();
+        let oldest = outbound
+            .iter()
+            .find(|(_, peer)| Some(*peer) != self.successor);
+        if outbound.len() > TARGET_CONTROLLER_LINKS
+            && let Some((link, _)) = oldest
+        {
+            self.close(*link, CloseCode::GoingAway);
+        }
     }
 
     fn close_obsolete_links(&mut self, desired: &[(BotId, SocketAddr, LinkPurpose)]) {

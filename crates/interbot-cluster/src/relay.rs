@@ -1,8 +1,8 @@
 //! The relay, a bootstrap server that refers joining bots (applicants) to clusters with room for
 //! them (G-4).
 //!
-//! The relay is untrusted and certifies nothing. A Byzantine relay can only refuse an applicant or
-//! refer it to a cluster of the attacker's choice.
+//! The relay is untrusted and certifies nothing. A Byzantine relay can refuse an applicant, refer
+//! it to a cluster of the attacker's choice, and choose the controllers that a controller dials.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -22,6 +22,9 @@ use super::{Cluster, Timer};
 /// How long the bootstrap relay waits for the cluster controllers to report whether they have room
 /// for a joining bot.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the relay repeats CONTROLLERS. A call lasts twice as long, so one that is made just
+/// after an outage still succeeds.
+const CONTROLLERS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A join request for which the relay is asking the controllers whether their clusters have room.
 pub(super) struct PendingJoin {
@@ -151,21 +154,49 @@ impl Cluster {
     /// Sends the peer on the link `to` the keys and addresses of a random sample of the other
     /// cluster controllers that this bot is linked to.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
-        let mut known: Vec<_> = self
-            .links
-            .iter()
-            .filter(|(link, state)| {
-                **link != to && state.is_open && state.purpose == LinkPurpose::Controller
-            })
-            .map(|(_, state)| ClusterMember {
-                key: state.peer,
-                address: state.address,
-                name: String::new(),
-            })
-            .collect();
+        let others = self.linked_controllers().filter(|(link, _)| *link != to);
+        let mut known: Vec<_> = others.map(|(_, controller)| controller).collect();
 
         self.random
             .retain_sample(&mut known, MAX_LISTED_CONTROLLERS);
         self.send(to, &ClusterMessage::Controllers(known));
+    }
+
+    /// Sends each controller those that follow it on the ring of their ids. Each links to its
+    /// successor, which connects them all, whatever links an outage has left (G-20).
+    pub(super) fn send_successors(&mut self) {
+        let mut ring: Vec<_> = self.linked_controllers().collect();
+        ring.sort_by_key(|(_, controller)| controller.key);
+
+        for (index, (link, _)) in ring.iter().enumerate() {
+            let successors = ring[index + 1..]
+                .iter()
+                .chain(&ring[..index])
+                .take(MAX_LISTED_CONTROLLERS)
+                .map(|(_, controller)| controller.clone());
+            self.send(*link, &ClusterMessage::Controllers(successors.collect()));
+        }
+    }
+
+    /// Keeps the timer for [`Self::send_successors`] running while the relay has links.
+    pub(super) fn schedule_successors(&mut self) {
+        if !self.links.is_empty() && self.timers.get(Timer::Successors).is_none() {
+            let due = self.now.instant + CONTROLLERS_INTERVAL;
+            self.timers.set(Timer::Successors, Some(due));
+        }
+    }
+
+    fn linked_controllers(&self) -> impl Iterator<Item = (LinkId, ClusterMember)> {
+        self.links
+            .iter()
+            .filter(|(_, state)| state.is_open && state.purpose == LinkPurpose::Controller)
+            .map(|(link, state)| {
+                let controller = ClusterMember {
+                    key: state.peer,
+                    address: state.address,
+                    name: String::new(),
+                };
+                (*link, controller)
+            })
     }
 }

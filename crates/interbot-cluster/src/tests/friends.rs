@@ -864,3 +864,24 @@ fn ballots_that_claim_a_tiny_cluster_neither_confirm_nor_dispute_a_key() {
         assert_eq!(look_up_with_forgers(&mut net, ann, bob, forgers), None);
     }
 }
+
+#[test]
+fn controllers_link_again_after_a_partition() {
+    for side in [1, 8] {
+        let mut net = ClusterNetwork::new(30 * SECOND);
+        net.max_members = 1;
+        let controllers = net.add_members(2 * side);
+        let (left, right) = controllers.split_at(side);
+        net.partition(left, right);
+        net.run_for(100 * SECOND);
+
+        net.env.heal(left, right);
+        net.run_for(35 * SECOND);
+        for (&ann, &bob) in left.iter().zip(right) {
+            befriend(&mut net, ann, bob);
+            call(&mut net, ann, bob);
+            net.run_for(5 * SECOND);
+            assert!(is_connected(&net, ann, bob, true), "{side} on a side");
+        }
+    }
+}

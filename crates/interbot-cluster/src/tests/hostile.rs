@@ -659,3 +659,38 @@ fn controllers_listed_on_an_inbound_link_are_ignored() {
     .expect("the message is well formed");
     assert!(!net.cluster(controller).known_controllers.contains_key(&key));
 }
+
+#[test]
+fn controller_with_enough_links_and_a_full_list_links_to_each_new_successor() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.max_members = 1;
+    let others = net.add_members(8);
+    let controller = net.add_member();
+    assert_eq!(net.cluster(controller).outbound_controller_links().len(), 3);
+    net.crash(RELAY);
+
+    let entry = |(key, ip)| ClusterMember {
+        key,
+        address: SocketAddr::new(ip, 7700),
+        name: "".into(),
+    };
+    net.with(controller, |cluster, _| {
+        cluster.known_controllers.clear();
+        cluster.handle_controllers((0..100).map(outsider).map(entry).collect());
+    });
+
+    for other in others {
+        let key = net.id(other);
+        let successor = entry((key, net.bots[other].ip));
+        net.with(controller, |cluster, now| {
+            cluster.handle_successors([successor].into());
+            cluster.handle_timeout(now);
+        });
+        net.run_for(SECOND);
+
+        let cluster = net.cluster(controller);
+        assert!(cluster.link_with(&key, LinkPurpose::Controller).is_some());
+        assert_eq!(cluster.outbound_controller_links().len(), 3);
+        assert!(cluster.known_controllers.len() <= 64);
+    }
+}

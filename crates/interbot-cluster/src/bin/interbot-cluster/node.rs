@@ -100,9 +100,8 @@ impl Node {
             HostEvent::RelayUnreachable(reason) if self.relay_problem.as_ref() != Some(&reason) => {
                 let error = Error::new(ErrorKind::Io, format!("cannot reach the relay: {reason}"));
                 self.relay_problem = Some(reason);
-                self.output.error(&error.with_hint(
-                    "check --relay and --network; this node keeps trying, and only new nodes need the relay",
-                ))
+                self.output
+                    .error(&error.with_hint("check --relay and --network; this node keeps trying"))
             }
             HostEvent::StorageRepaired(report) => self.output.emit(
                 "warning",
