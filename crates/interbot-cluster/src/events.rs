@@ -167,6 +167,8 @@ pub enum ClusterEvent {
     /// A connection request or text message was ignored, because its sender is not on this bot's
     /// friend list. After verifying the sender's public key, call
     /// [`add_friend`](super::Cluster::add_friend) to accept its future requests.
+    ///
+    /// Each sender is reported at most once a minute.
     UnknownSender(BotId),
     /// A messaging session with a bot on the friend list is established.
     FriendConnected {

@@ -29,7 +29,7 @@ use super::texts::{RESEND_INTERVAL, Segment, TextStream, Verdict};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
 /// How long a bot waits for a friend to connect after sending it a call (a connection request).
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Idle timeout of a messaging session between two bots that is relayed by the cluster controllers
 /// instead of using a direct link.
 const ROUTED_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -240,6 +240,7 @@ impl Cluster {
         }
 
         self.friends.entry(key).or_default();
+        self.unknown_senders.remove(&key);
         self.friend_names.insert(key, sanitize_name(name));
         self.persist_friend(&key);
         Ok(())
@@ -252,27 +253,15 @@ impl Cluster {
         self.advance_clock(now);
         if self.friends.remove(key).is_some() {
             self.friend_names.remove(key);
-            self.abandon_unsent(*key, ClusterError::InvalidFriend);
+            self.cancel_call(*key);
             self.end_session(key);
             self.persist_friend(key);
         }
     }
 
-    /// Asks a friend anywhere in the network to open a text session. Does nothing if one is open,
-    /// and repeats the request if one is pending.
-    ///
-    /// The result is reported as [`ClusterEvent::FriendConnected`] or
-    /// [`ClusterEvent::FriendUnreachable`].
-    ///
-    /// # Errors
-    ///
-    /// - [`ClusterError::InvalidFriend`] if `friend` is not on the friend list.
-    /// - [`ClusterError::NoController`] if this bot has no link to a controller.
-    /// - [`ClusterError::RateLimited`] if this bot sends too much via its controller.
-    pub fn call(&mut self, now: Now, friend: BotId) -> Result<(), ClusterError> {
-        self.advance_clock(now);
+    /// Sends one call to a friend with which no session is open.
+    pub(super) fn request_session(&mut self, friend: BotId) -> Result<(), ClusterError> {
         match self.sessions.get(&friend) {
-            Some(session) if session.is_connected() => {}
             // The friend may already be dialling with this password.
             Some(session) if session.accepts_connection() => {
                 self.send_call(friend, session.password, None)?;
@@ -285,8 +274,6 @@ impl Cluster {
                 self.start_session(friend, password, None);
             }
         }
-
-        self.drive();
         Ok(())
     }
 
@@ -482,10 +469,7 @@ impl Cluster {
         if !self.friends.contains_key(&from) {
             // G-23: report the sender to the application, but do not respond.
             debug!(%from, "dropping SEALED from a bot that is not a friend");
-            if self.unknown_sender_limit.try_consume(self.now.instant) {
-                self.notify(ClusterEvent::UnknownSender(from));
-            }
-            return;
+            return self.report_unknown_sender(from);
         }
 
         match FriendMessage::read(message) {
@@ -505,6 +489,19 @@ impl Cluster {
                 debug!(%from, number, "dropping replayed call")
             }
             Err(DecodeError) => debug!(%from, "dropping SEALED with a malformed payload"),
+        }
+    }
+
+    /// Reports a sender that is not a friend, but not the repetitions of its call.
+    fn report_unknown_sender(&mut self, sender: BotId) {
+        let now = self.now.instant;
+        self.unknown_senders
+            .retain(|_, reported_at| now.since(*reported_at) < CALL_TIMEOUT);
+
+        if !self.unknown_senders.contains_key(&sender) && self.unknown_sender_limit.try_consume(now)
+        {
+            self.unknown_senders.insert(sender, now);
+            self.notify(ClusterEvent::UnknownSender(sender));
         }
     }
 
@@ -605,6 +602,7 @@ impl Cluster {
         }
 
         self.timers.set(Timer::Session(friend), None);
+        self.wake_call(friend);
         if !was_direct {
             self.notify(ClusterEvent::FriendConnected {
                 friend,
@@ -627,7 +625,6 @@ impl Cluster {
             let password = self.new_password();
             self.start_session(friend, password, peer_password);
             self.notify(ClusterEvent::FriendUnreachable(friend));
-            self.abandon_unsent(friend, ClusterError::NotConnected);
         } else {
             self.lose_session(friend);
         }
@@ -658,6 +655,7 @@ impl Cluster {
             return;
         };
         session.paths.push((Path::Routed, TextStream::default()));
+        self.wake_call(friend);
         self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
         self.notify(ClusterEvent::FriendConnected {
             friend,
@@ -816,7 +814,6 @@ impl Cluster {
     pub(super) fn lose_session(&mut self, friend: BotId) {
         self.end_session(&friend);
         self.notify(ClusterEvent::FriendUnreachable(friend));
-        self.abandon_unsent(friend, ClusterError::NotConnected);
     }
 
     /// Removes the session with a friend, closes its links and reports its unacknowledged texts.

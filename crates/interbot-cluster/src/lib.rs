@@ -132,6 +132,8 @@ enum Timer {
     PendingJoin(BotId),
     /// The relay's next repetition of CONTROLLERS (G-20).
     Successors,
+    /// The next attempt or expiry in the pending call to this friend (G-21).
+    Call(BotId),
     /// The timeout of a connection request to this friend, or the idle timeout of a relayed
     /// messaging session with it.
     Session(BotId),
@@ -197,8 +199,9 @@ pub struct Cluster {
     friends: BTreeMap<BotId, friends::CallNumbers>,
     friend_names: BTreeMap<BotId, String>,
     sessions: BTreeMap<BotId, friends::FriendSession>,
-    /// The texts that wait for a session, by recipient.
-    unsent: BTreeMap<BotId, Vec<Bytes>>,
+    calls: BTreeMap<BotId, calls::PendingCall>,
+    /// When each unknown sender of the last minute was reported. Bounded by the rate limit.
+    unknown_senders: BTreeMap<BotId, Instant>,
     unknown_sender_limit: TokenBucket,
     /// Rate limiter for the messages that this bot sends via its cluster's controller, which would
     /// drop any excess (G-18).
@@ -253,7 +256,8 @@ impl Cluster {
             friends: BTreeMap::new(),
             friend_names: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            unsent: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            unknown_senders: BTreeMap::new(),
             unknown_sender_limit: TokenBucket::new(UNKNOWN_SENDER_RATE, now.instant),
             send_limit: TokenBucket::new(broadcast::MEMBER_SEND_RATE, now.instant),
             lookup: None,
@@ -638,7 +642,6 @@ impl Cluster {
                 self.handle_timer(timer);
             }
 
-            self.flush_unsent();
             self.update_directory();
             self.maintain_links();
             self.schedule_election_timer();
@@ -665,6 +668,7 @@ impl Cluster {
             Timer::Applicant(key) => self.reject_applicant(key),
             Timer::PendingJoin(key) => self.finish_join(key, true),
             Timer::Successors => self.send_successors(),
+            Timer::Call(friend) => self.drive_call(friend),
             Timer::Session(friend) => self.lose_session(friend),
             Timer::Texts(friend) => self.handle_texts_timer(friend),
             Timer::Poll(requester) => {

@@ -143,18 +143,22 @@ fn connection_request_from_non_friend_is_reported_and_not_answered() {
     let friend = net.id(bob);
     net.with(ann, |cluster, now| cluster.add_friend(now, friend))
         .expect("the friend list is not full");
-    call(&mut net, ann, bob);
-    net.run_for(61 * SECOND);
-    assert!(
-        net.bots[bob]
-            .events
-            .contains(&ClusterEvent::UnknownSender(net.id(ann)))
-    );
-    assert!(
-        net.bots[ann]
-            .events
-            .contains(&ClusterEvent::FriendUnreachable(friend))
-    );
+
+    // Each call is repeated, but reported once.
+    for _ in 0..2 {
+        net.bots[ann].events.clear();
+        net.bots[bob].events.clear();
+        call(&mut net, ann, bob);
+        net.run_for(61 * SECOND);
+        assert_eq!(
+            net.bots[bob].events,
+            [ClusterEvent::UnknownSender(net.id(ann))]
+        );
+        assert_eq!(
+            net.bots[ann].events,
+            [ClusterEvent::FriendUnreachable(friend)]
+        );
+    }
 }
 
 /// Delivers `text` to a simulated bot as an end-to-end encrypted message. Returns `true` if the bot
@@ -267,9 +271,10 @@ fn one_time_password_is_valid_for_one_friend_and_one_connection_request() {
         net.connect_as(ann, net.id(5), ip, &old),
         Err(CloseCode::UnknownMember)
     );
-    call(&mut net, ann, bob);
+    intercept_call(&mut net, ann, bob);
     assert_eq!(password(&net, ann, bob), old, "the request is repeated");
-    net.with(ann, |cluster, _| cluster.lose_session(key));
+    net.with(ann, |cluster, now| cluster.remove_friend(now, &key));
+    befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
     let new = password(&net, ann, bob);
     assert_ne!(old, new);
@@ -348,12 +353,15 @@ fn texts_are_relayed_by_controllers_if_no_direct_link_is_possible() {
     send_text(&mut net, ann, bob, b"x");
 }
 
-/// Makes a simulated bot send a connection request to a friend, and intercepts and returns the
+/// Makes a simulated bot send one connection request to a friend, and intercepts and returns the
 /// encrypted request, so that the test can deliver it later.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
     let cluster = net.cluster_mut(from);
-    cluster.call(now, friend).expect("the callee is a friend");
+    cluster.advance_clock(now);
+    cluster
+        .request_session(friend)
+        .expect("the callee is a friend");
     let intercepted = core::iter::from_fn(|| cluster.poll()).find_map(|action| match action {
         ClusterAction::Send { bytes, .. } => ClusterMessage::decode(&bytes).ok(),
         _ => None,

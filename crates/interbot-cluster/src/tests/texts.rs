@@ -320,3 +320,54 @@ fn unsent_texts_are_bounded_and_reported_when_the_friend_is_removed() {
     };
     assert_eq!(net.bots[ann].events, vec![unsent; MAX_UNSENT_TEXTS]);
 }
+
+#[test]
+fn each_text_waits_a_minute_for_a_friend_that_is_down() {
+    let (mut net, ann, bob) = connected_friends(true);
+    net.crash(bob);
+    net.run_for(SECOND);
+
+    for text in ["first", "second"] {
+        send_text(&mut net, ann, bob, text.as_bytes());
+        net.run_for(55 * SECOND);
+    }
+    net.start(bob);
+    net.run_for(10 * SECOND);
+
+    assert_eq!(reported(&net, ann), ["first"]);
+    assert_eq!(received(&net, bob), ["second"]);
+}
+
+#[test]
+fn unsent_text_outlasts_the_failure_of_the_senders_controller() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    net.crash(net.controller(ann));
+    net.run_for(SECOND);
+
+    send_text(&mut net, ann, bob, b"hello");
+    net.run_for(60 * SECOND);
+    assert_eq!(received(&net, bob), ["hello"]);
+}
+
+#[test]
+fn text_of_a_bot_without_a_cluster_is_reported_with_that_cause() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let ann = net.add();
+    let bob = net.add_member();
+    befriend(&mut net, ann, bob);
+
+    send_text(&mut net, ann, bob, b"hello");
+    net.run_for(60 * SECOND);
+
+    let friend = net.id(bob);
+    let unsent = ClusterEvent::TextUnsent {
+        friend,
+        text: "hello".into(),
+        reason: ClusterError::NoController,
+    };
+    assert_eq!(
+        net.bots[ann].events,
+        [unsent, ClusterEvent::FriendUnreachable(friend)]
+    );
+}

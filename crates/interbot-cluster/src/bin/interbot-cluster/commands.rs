@@ -193,8 +193,8 @@ impl Node {
             &format!("added {handle}; its owner should see the safety code {code}"),
         )?;
 
-        // The call appears there as a friend request. If it fails, the first message repeats it.
-        let _ = self.host.update(|cluster, now| cluster.call(now, id))?;
+        // The call appears there as a friend request.
+        self.host.update(|cluster, now| cluster.call(now, id))??;
         Ok(())
     }
 

@@ -310,7 +310,9 @@ impl Node {
         reason: ClusterError,
     ) -> Result<(), Error> {
         let cause = match reason {
-            ClusterError::NotConnected => "that node is offline, or has not added this one",
+            ClusterError::NotConnected => {
+                "that node is offline or cut off, or has not added this one"
+            }
             ClusterError::InvalidFriend => "the friend was removed before it answered",
             _ => &reason.to_string(),
         };
