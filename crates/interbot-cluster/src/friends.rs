@@ -719,6 +719,13 @@ impl Cluster {
     /// Handles a text that a friend sent via the controllers. The first one tells this bot that the
     /// dials have failed in both directions.
     fn handle_routed_text(&mut self, from: BotId, id: SessionId, segment: Segment) {
+        if !self.sessions.contains_key(&from) {
+            // G-22: this bot may have restarted, and a call ends the friend's stale session. If
+            // this fails, the friend repeats the text.
+            let _ = self.request_session(from);
+            return;
+        }
+
         let session = self.sessions.get(&from);
         let Some(session) = session.filter(|session| session.id() == Some(id)) else {
             debug!(%from, "dropping routed text of another session");

@@ -254,22 +254,22 @@ fn routed_text_outlasts_the_failure_of_a_controller() {
 }
 
 #[test]
-fn text_for_a_friend_that_has_restarted_is_reported() {
+fn text_for_a_friend_that_has_restarted_is_reported_and_the_next_arrives() {
     for is_direct in [false, true] {
         let (mut net, ann, bob) = connected_friends(is_direct);
         net.start(bob);
         send_text(&mut net, ann, bob, b"lost");
-        net.run_for(65 * SECOND);
+        net.run_for(6 * SECOND);
         let friend = net.id(bob);
         let text = Bytes::from_static(b"lost");
-        assert!(net.bots[ann].events.ends_with(&[
-            ClusterEvent::TextUnconfirmed { friend, text },
-            ClusterEvent::FriendUnreachable(friend)
-        ]));
-        call(&mut net, ann, bob);
-        net.run_for(5 * SECOND);
+        assert!(
+            net.bots[ann]
+                .events
+                .contains(&ClusterEvent::TextUnconfirmed { friend, text })
+        );
+
         send_text(&mut net, ann, bob, b"again");
-        net.run_for(SECOND);
+        net.run_for(5 * SECOND);
         assert_eq!(received(&net, bob), ["again"]);
     }
 }
