@@ -123,7 +123,12 @@ pub(super) fn message_number(bytes: &[u8]) -> u8 {
 impl ClusterNetwork {
     /// Creates a simulated network whose only bot is the bootstrap relay.
     pub(super) fn new(lease: Duration) -> Self {
-        let mut env = TestNetwork::new(0, 0);
+        Self::with_seed(lease, 0)
+    }
+
+    /// Like [`Self::new`], with a seed for the network's random choices.
+    pub(super) fn with_seed(lease: Duration, seed: u64) -> Self {
+        let mut env = TestNetwork::new(0, seed);
         env.disk_latency = Some(DISK_LATENCY);
         let mut net = Self {
             env,

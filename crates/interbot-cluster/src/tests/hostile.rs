@@ -20,7 +20,7 @@ const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
 
 /// Returns the key and the address of a bot that is not part of the simulated network.
-fn outsider(number: u32) -> (BotId, IpAddr) {
+pub(super) fn outsider(number: u32) -> (BotId, IpAddr) {
     let mut seed = [9; 32];
     seed[..4].copy_from_slice(&number.to_be_bytes());
     (

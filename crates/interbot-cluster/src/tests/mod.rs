@@ -7,6 +7,7 @@ mod harness;
 mod hostile;
 mod joining;
 mod model;
+mod recovery;
 mod scale;
 mod texts;
 

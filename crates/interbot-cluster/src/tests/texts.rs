@@ -15,12 +15,12 @@ use crate::{ClusterError, ClusterEvent, MAX_TEXT_LEN, MAX_UNCONFIRMED_TEXTS, MAX
 const SEALED: u8 = 92;
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-fn received(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
+pub(super) fn received(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
     let texts = received_texts(net, bot).into_iter();
     texts.map(|(_, text)| text).collect()
 }
 
-fn reported(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
+pub(super) fn reported(net: &ClusterNetwork, bot: usize) -> Vec<Bytes> {
     let text = |event: &ClusterEvent| match event {
         ClusterEvent::TextUnconfirmed { text, .. } | ClusterEvent::TextUnsent { text, .. } => {
             Some(text.clone())
