@@ -152,7 +152,7 @@ impl Channel {
 
     /// Returns a last-writer-wins timestamp for a change to `node`'s channel membership, which is
     /// later than that of its last known join or leave.
-    fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
+    pub(super) fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
         self.members
             .get(node)
             .map_or(0, |member| member.stamp + 1)
@@ -222,34 +222,14 @@ impl Ptpchat {
     pub fn leave(&mut self, now: Now, name: &str) -> Result<(), ChatError> {
         self.advance_time(now);
         let channel = self.channels.remove(name).ok_or(ChatError::NotJoined)?;
+        self.join_requests.retain(|request| request.channel != name);
+
         let leave = channel.message_data(
             name,
             json!({"stamp": channel.next_stamp(&self.local, self.now)}),
         );
         for to in channel.recipients(&self.local) {
             self.send_signed("LEAVE", to, leave.clone());
-        }
-        self.run_timers();
-        Ok(())
-    }
-
-    /// Admits `node` to a closed (members-only) chat channel. The new member can then admit others.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ChatError::NotJoined`] if this node has not joined a closed channel of that name.
-    pub fn admit(&mut self, now: Now, name: &str, node: &ChatNode) -> Result<(), ChatError> {
-        self.advance_time(now);
-        let channel = self
-            .channels
-            .get(name)
-            .filter(|channel| channel.is_closed)
-            .ok_or(ChatError::NotJoined)?;
-
-        if !channel.reachable_members(&self.local).contains(node) {
-            let change = (node.clone(), channel.next_stamp(node, self.now), true);
-            self.update_members(name, &[change]);
-            self.schedule_announce(Some(name));
         }
         self.run_timers();
         Ok(())
@@ -343,7 +323,7 @@ impl Ptpchat {
     /// Applies joins and leaves to a chat channel, and updates which members are reachable. If a
     /// member left or became unreachable, rotates the key with which this node encrypts its
     /// messages (PT-21).
-    fn update_members(&mut self, name: &str, changes: &[(ChatNode, u64, bool)]) {
+    pub(super) fn update_members(&mut self, name: &str, changes: &[(ChatNode, u64, bool)]) {
         let Some(channel) = self.channels.get(name) else {
             return;
         };
@@ -611,9 +591,7 @@ impl Ptpchat {
         if matches!(message.verb, "JOIN" | "CHANNEL" | "LEAVE") {
             match member {
                 // PT-20: an announcement from a non-member is a request to join.
-                None if is_closed && !is_invited => {
-                    self.notify(PtpchatEvent::JoinRequested(name, from.clone()))
-                }
+                None if is_closed && !is_invited => self.handle_join_request(&name, from),
                 _ => self.merge_members(&name, id, message.verb, &changes),
             }
             return Ok(true);

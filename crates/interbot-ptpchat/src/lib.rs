@@ -64,6 +64,7 @@ extern crate alloc;
 #[doc = include_str!("../SPEC.md")]
 pub mod spec {}
 
+mod admission;
 mod attachment;
 mod channels;
 mod connect;
@@ -91,6 +92,7 @@ use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::{debug, trace};
 use interbot::{Identity, Instant, Now};
 
+use crate::admission::JoinRequest;
 pub use crate::attachment::{Attachment, MAX_ATTACHMENT_BYTES, MAX_ATTACHMENTS};
 use crate::channels::Channel;
 use crate::delivery::{InFlight, SeenMessage};
@@ -189,6 +191,8 @@ pub enum PtpchatEvent {
     /// The reachable members of the named channel changed. The list includes this node.
     MembersChanged(String, Vec<ChatNode>),
     /// A node asked to join the named closed channel. Call [`Ptpchat::admit`] to accept it.
+    ///
+    /// The event is not repeated while the request is in [`Ptpchat::join_requests`].
     JoinRequested(String, ChatNode),
     /// A chat message arrived in a channel.
     Message {
@@ -273,6 +277,8 @@ pub struct Ptpchat {
     /// request for it.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
     channels: BTreeMap<String, Channel>,
+    /// The pending requests to join closed channels, oldest first.
+    join_requests: VecDeque<JoinRequest>,
     directory: ChannelDirectory,
     /// Until this time, routes to a channel member that has just become known may still be on their
     /// way.
@@ -309,6 +315,7 @@ impl Ptpchat {
             seen: VecDeque::new(),
             certificates: BTreeMap::new(),
             channels: BTreeMap::new(),
+            join_requests: VecDeque::new(),
             directory: ChannelDirectory::default(),
             routes_expected_until: now.instant,
             outbox: VecDeque::new(),

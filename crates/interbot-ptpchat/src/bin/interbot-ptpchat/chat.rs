@@ -1,6 +1,6 @@
 //! The connection between the state machine, the sockets and the terminal.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::dials::Dial;
 use crate::net::{Input, Net};
 use crate::{Args, Clock};
 
-/// Maximum number of held messages, of pending join requests, and of attachments that can be saved.
+/// Maximum number of held messages, and of attachments that can be saved.
 pub(crate) const MAX_PENDING: usize = 100;
 
 /// A message that the user has entered.
@@ -35,8 +35,6 @@ pub(crate) struct Chat {
     members: BTreeMap<String, Vec<ChatNode>>,
     /// Messages that the user entered while their channel had no other member.
     pub(crate) held: Vec<Draft>,
-    /// The nodes that wait for `/admit`, each with its channel.
-    pub(crate) join_requests: VecDeque<(String, ChatNode)>,
     /// The latest received attachments, by the numbers that `/save` takes.
     pub(crate) attachments: BTreeMap<u64, Attachment>,
     pub(crate) is_quitting: bool,
@@ -53,7 +51,6 @@ impl Chat {
             dials,
             members: BTreeMap::new(),
             held: Vec::new(),
-            join_requests: VecDeque::new(),
             attachments: BTreeMap::new(),
             is_quitting: false,
         }
@@ -127,8 +124,6 @@ impl Chat {
         self.joined.retain(|joined| joined != channel);
         self.members.remove(channel);
         self.held.retain(|draft| draft.channel != channel);
-        self.join_requests
-            .retain(|(requested, _)| requested != channel);
         self.node.leave(self.clock.now(), channel).is_ok()
     }
 
@@ -156,7 +151,7 @@ impl Chat {
                 self.emit("gone", json!({"node_id": node.id.to_string()}), [text])
             }
             Event::MembersChanged(channel, members) => self.handle_members(channel, members),
-            Event::JoinRequested(channel, node) => self.handle_join_request(channel, node),
+            Event::JoinRequested(channel, node) => self.handle_join_request(&channel, &node),
             Event::Message {
                 channel,
                 from,
@@ -237,25 +232,16 @@ impl Chat {
         Ok(())
     }
 
-    fn handle_join_request(&mut self, channel: String, node: ChatNode) -> io::Result<()> {
+    fn handle_join_request(&mut self, channel: &str, node: &ChatNode) -> io::Result<()> {
         if !self.args.ask {
-            self.admit(&channel, &node);
+            self.admit(channel, node);
             return Ok(());
         }
 
         let id = node.id.to_string();
-        let name = display_name(&node);
+        let name = display_name(node);
         let text = format!("{name} asks to join {channel}; type /admit {id} to accept");
         let fields = json!({"channel": channel, "node_id": id, "name": &*node.name});
-        let request = (channel, node);
-        if self.join_requests.contains(&request) {
-            return Ok(());
-        }
-
-        self.join_requests.push_back(request);
-        if self.join_requests.len() > MAX_PENDING {
-            self.join_requests.pop_front();
-        }
         self.emit("asks", fields, [text])
     }
 

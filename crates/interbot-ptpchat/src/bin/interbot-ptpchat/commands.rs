@@ -223,10 +223,10 @@ impl Chat {
     fn admit_requested(&mut self, target: &str) -> Result<Reply, Error> {
         let is_target = |node: &ChatNode| node.id.to_string() == target || *node.name == *target;
         let requests: Vec<_> = self
-            .join_requests
-            .iter()
+            .node
+            .join_requests()
             .filter(|(_, node)| is_target(node))
-            .cloned()
+            .map(|(channel, node)| (channel.to_owned(), node.clone()))
             .collect();
 
         let Some((_, first)) = requests.first() else {
@@ -238,7 +238,6 @@ impl Chat {
             );
         }
 
-        self.join_requests.retain(|(_, node)| node != first);
         for (channel, node) in &requests {
             self.admit(channel, node);
         }
