@@ -1,10 +1,14 @@
 //! Admission to closed channels (PT-20).
+//!
+//! Each member admits for itself, and a message speaks only for its sender. So nothing but
+//! [`Ptpchat::admit`] adds a reader, whatever other nodes claim or replay.
 
 use alloc::string::String;
 
 use interbot::Now;
 
-use crate::{ChatError, ChatNode, Ptpchat, PtpchatEvent};
+use crate::channels::MAX_MEMBERS;
+use crate::{ChatError, ChatNode, Guid, Ptpchat, PtpchatEvent};
 
 /// Maximum number of pending requests to join, in all channels together.
 pub(super) const MAX_JOIN_REQUESTS: usize = 100;
@@ -13,6 +17,8 @@ pub(super) const MAX_JOIN_REQUESTS: usize = 100;
 pub(super) struct JoinRequest {
     pub(super) channel: String,
     node: ChatNode,
+    /// When the node joined, in Unix milliseconds by its own clock.
+    stamp: u64,
 }
 
 impl JoinRequest {
@@ -32,11 +38,17 @@ impl Ptpchat {
             .map(|request| (&*request.channel, &request.node))
     }
 
-    /// Admits `node` to a closed (members-only) chat channel. The new member can then admit others.
+    /// Lets `node` read this node's future texts in a closed channel, and accepts its texts.
+    ///
+    /// This binds no other member, and `node` must admit this node in turn. The admission ends when
+    /// either leaves the channel, or when this node restarts. Only the id identifies a node:
+    /// anybody can take a name.
     ///
     /// # Errors
     ///
-    /// Returns [`ChatError::NotJoined`] if this node has not joined a closed channel of that name.
+    /// - [`ChatError::NotJoined`] if this node has not joined a closed channel of that name.
+    /// - [`ChatError::ChannelFull`] if the channel has 48 reachable members. The request is
+    ///   dropped, and reported again when the node repeats it.
     pub fn admit(&mut self, now: Now, name: &str, node: &ChatNode) -> Result<(), ChatError> {
         self.advance_time(now);
         let channel = self
@@ -44,35 +56,88 @@ impl Ptpchat {
             .get(name)
             .filter(|channel| channel.is_closed)
             .ok_or(ChatError::NotJoined)?;
-
-        self.join_requests
-            .retain(|request| !request.is_for(name, node));
-        if !channel.reachable_members(&self.local).contains(node) {
-            let change = (node.clone(), channel.next_stamp(node, self.now), true);
-            self.update_members(name, &[change]);
-            self.schedule_announce(Some(name));
+        if channel.member(node).is_some() {
+            return Ok(());
         }
+
+        // A stamp from this node's clock could outrank the member's next LEAVE or JOIN.
+        let joined_at = self.request_stamp(name, node).unwrap_or(self.now.wall.0);
+        let stamp = channel.next_stamp(node, joined_at);
+        let is_full = channel.reachable_members(&self.local).len() + 1 >= MAX_MEMBERS;
+        self.remove_request(name, node);
+        if is_full {
+            return Err(ChatError::ChannelFull);
+        }
+
+        self.update_members(name, &[(node.clone(), stamp, true)]);
+        self.schedule_announce(Some(name));
         self.run_timers();
         Ok(())
     }
 
-    /// Records and reports a request to join, unless it is already pending.
-    pub(super) fn handle_join_request(&mut self, name: &str, node: &ChatNode) {
+    /// Handles an authenticated JOIN, CHANNEL or LEAVE in a closed channel.
+    pub(super) fn handle_closed_announcement(
+        &mut self,
+        name: &str,
+        id: Guid,
+        from: &ChatNode,
+        changes: &[(ChatNode, u64, bool)],
+    ) {
+        let Some(channel) = self.channels.get_mut(name) else {
+            return;
+        };
+        let Some(&(_, stamp, is_joined)) = changes.iter().find(|(node, ..)| node == from) else {
+            return;
+        };
+        let Some(member) = channel.member(from) else {
+            return self.update_request(name, from, stamp, is_joined);
+        };
+
+        let has_rejoined = is_joined && stamp > member.stamp;
+        channel.id = channel.id.min(id);
+        self.update_members(name, &[(from.clone(), stamp, is_joined)]);
+
+        // PT-14: the members' lists may differ for good, so a difference triggers nothing. But a
+        // member that has joined again has forgotten this node.
+        if has_rejoined {
+            self.schedule_announce(Some(name));
+        }
+    }
+
+    /// Records and reports a non-member's request to join, or withdraws it if the node has left.
+    fn update_request(&mut self, name: &str, node: &ChatNode, stamp: u64, is_joined: bool) {
         if self
-            .join_requests
-            .iter()
-            .any(|request| request.is_for(name, node))
+            .request_stamp(name, node)
+            .is_some_and(|pending| stamp <= pending)
         {
+            return;
+        }
+
+        self.remove_request(name, node);
+        if !is_joined {
             return;
         }
 
         self.join_requests.push_back(JoinRequest {
             channel: name.into(),
             node: node.clone(),
+            stamp,
         });
         if self.join_requests.len() > MAX_JOIN_REQUESTS {
             self.join_requests.pop_front();
         }
         self.notify(PtpchatEvent::JoinRequested(name.into(), node.clone()));
+    }
+
+    fn request_stamp(&self, name: &str, node: &ChatNode) -> Option<u64> {
+        self.join_requests
+            .iter()
+            .find(|request| request.is_for(name, node))
+            .map(|request| request.stamp)
+    }
+
+    fn remove_request(&mut self, name: &str, node: &ChatNode) {
+        self.join_requests
+            .retain(|request| !request.is_for(name, node));
     }
 }

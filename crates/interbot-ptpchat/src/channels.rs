@@ -1,8 +1,8 @@
 //! Chat channels: membership, distribution of encryption keys, and text messages (PT-13 to PT-22).
 //!
 //! Membership is a map of last-writer-wins registers, which members announce to each other. An open
-//! channel accepts any announcement. In a closed channel, a member must admit each node, and texts
-//! are encrypted with sender keys.
+//! channel accepts any announcement. In a closed channel, each member admits for itself (see
+//! [`crate::admission`]), and texts are encrypted with sender keys.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
@@ -68,7 +68,7 @@ pub(super) struct Channel {
 pub(super) struct Member {
     /// When the node last joined or left the chat channel, in Unix milliseconds. It serves as a
     /// last-writer-wins timestamp, so that an outdated member list cannot restore a former member.
-    stamp: u64,
+    pub(super) stamp: u64,
     is_joined: bool,
     /// Whether this node has no route to the channel member. Nothing is sent to the member until a
     /// route appears.
@@ -98,6 +98,11 @@ impl Member {
 }
 
 impl Channel {
+    /// Returns the entry of `node`, unless it is unknown or has left.
+    pub(super) fn member(&self, node: &ChatNode) -> Option<&Member> {
+        self.members.get(node).filter(|member| member.is_joined)
+    }
+
     /// Records that `node` joined or left the chat channel, unless a later change is known (PT-13).
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
         let stamp = stamp.min(now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
@@ -134,29 +139,24 @@ impl Channel {
             .collect()
     }
 
-    /// Returns the destinations for an announcement of a chat channel's member list. For a closed
-    /// (members-only) channel these are the other reachable members. If there are none, or if the
-    /// channel is open, the result is a single `None`, which stands for flooding (PT-14).
+    /// Returns the destinations of an announcement or a LEAVE: each reachable member if the channel
+    /// is closed, and always `None`, which stands for flooding (PT-14).
     fn recipients(&self, local: &ChatNode) -> Vec<Option<ChatNode>> {
-        let others = self
-            .reachable_members(local)
-            .into_iter()
-            .map(Some)
-            .collect::<Vec<_>>();
-        if self.is_closed && !others.is_empty() {
-            others
-        } else {
-            [None].into()
+        let mut recipients = Vec::new();
+        if self.is_closed {
+            recipients.extend(self.reachable_members(local).into_iter().map(Some));
         }
+        recipients.push(None);
+        recipients
     }
 
     /// Returns a last-writer-wins timestamp for a change to `node`'s channel membership, which is
-    /// later than that of its last known join or leave.
-    pub(super) fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
+    /// at least `earliest`, and later than that of its last known join or leave.
+    pub(super) fn next_stamp(&self, node: &ChatNode, earliest: u64) -> u64 {
         self.members
             .get(node)
-            .map_or(0, |member| member.stamp + 1)
-            .max(now.wall.0)
+            .map_or(1, |member| member.stamp + 1)
+            .max(earliest)
     }
 
     /// Builds the JSON body of a message about this chat channel: the fields that identify the
@@ -180,7 +180,8 @@ impl Ptpchat {
 
     /// Joins a channel, or creates it if it does not exist.
     ///
-    /// If a closed channel has members, one of them must [`admit`](Self::admit) this node.
+    /// In a closed channel, two nodes exchange texts once each has called [`admit`](Self::admit)
+    /// for the other.
     ///
     /// # Errors
     ///
@@ -226,7 +227,7 @@ impl Ptpchat {
 
         let leave = channel.message_data(
             name,
-            json!({"stamp": channel.next_stamp(&self.local, self.now)}),
+            json!({"stamp": channel.next_stamp(&self.local, self.now.wall.0)}),
         );
         for to in channel.recipients(&self.local) {
             self.send_signed("LEAVE", to, leave.clone());
@@ -378,8 +379,7 @@ impl Ptpchat {
         }
     }
 
-    /// Announces a chat channel's member list in a CHANNEL message. If this node is the only
-    /// reachable member, sends a JOIN request instead, to find the others (PT-14).
+    /// Announces a channel: its member list in a CHANNEL, or only this node in a JOIN (PT-14).
     fn announce(&mut self, name: &str) {
         let now = self.now.instant;
         let interval = self.random_duration(ANNOUNCE_INTERVAL_MS);
@@ -402,18 +402,17 @@ impl Ptpchat {
                 .map(entry)
                 .collect::<Vec<_>>()
         };
-        let (verb, extra) = if channel.reachable_members(&self.local).is_empty() {
-            ("JOIN", json!({"stamp": channel.members[&self.local].stamp}))
-        } else {
-            (
-                "CHANNEL",
-                json!({"members": list(true), "left": list(false)}),
-            )
-        };
+        let lists = channel.message_data(name, json!({"members": list(true), "left": list(false)}));
+        let join = channel.message_data(name, json!({"stamp": channel.members[&self.local].stamp}));
 
-        let data = channel.message_data(name, extra);
+        // The list of a closed channel goes only to known members, so a JOIN has to find the rest.
+        let floods_join = channel.is_closed || channel.reachable_members(&self.local).is_empty();
         for to in channel.recipients(&self.local) {
-            self.send_signed(verb, to, data.clone());
+            if to.is_none() && floods_join {
+                self.send_signed("JOIN", None, join.clone());
+            } else {
+                self.send_signed("CHANNEL", to, lists.clone());
+            }
         }
     }
 
@@ -538,10 +537,6 @@ impl Ptpchat {
         }
 
         let changes = self.parse_member_changes(from, message)?;
-        let is_listed = changes
-            .iter()
-            .any(|(node, _, is_joined)| *is_joined && *node == self.local);
-
         if self
             .channels
             .get(&name)
@@ -554,12 +549,13 @@ impl Ptpchat {
                     .record(self.now.instant, &name, is_closed, members);
             }
 
-            // PT-13: correct a list that wrongly includes this node.
-            if is_listed {
-                let stamp = changes
-                    .iter()
-                    .map(|(_, stamp, _)| stamp + 1)
-                    .fold(self.now.wall.0, u64::max);
+            // PT-13: correct a list that wrongly includes this node. A forged list must not obtain
+            // a signed LEAVE with a future stamp, which could be replayed after this node joins.
+            let own_entry = changes.iter().find(|(node, ..)| *node == self.local);
+            if let Some((_, stamp, true)) = own_entry
+                && self.authenticate(from, message, is_closed)?.is_some()
+            {
+                let stamp = self.now.wall.0.max(stamp + 1);
                 let leave = json!({
                     "channel": name,
                     "channel_id": id.to_string(),
@@ -575,30 +571,21 @@ impl Ptpchat {
             return Ok(false);
         };
 
-        let Some(channel) = self.channels.get_mut(&name) else {
-            return Ok(true);
-        };
-        // PT-20: a node that is alone accepts a list that includes it.
-        let is_invited = is_listed
-            && channel
-                .members
-                .iter()
-                .all(|(node, member)| !member.is_joined || *node == self.local);
-        let member = channel
-            .members
-            .get_mut(from)
-            .filter(|member| member.is_joined);
         if matches!(message.verb, "JOIN" | "CHANNEL" | "LEAVE") {
-            match member {
-                // PT-20: an announcement from a non-member is a request to join.
-                None if is_closed && !is_invited => self.handle_join_request(&name, from),
-                _ => self.merge_members(&name, id, message.verb, &changes),
+            if is_closed {
+                self.handle_closed_announcement(&name, id, from, &changes);
+            } else {
+                self.merge_members(&name, id, message.verb, &changes);
             }
             return Ok(true);
         }
 
         // PT-17: texts and keys are accepted only from members.
-        let Some(member) = member else {
+        let Some(channel) = self.channels.get_mut(&name) else {
+            return Ok(true);
+        };
+        let member = channel.members.get_mut(from);
+        let Some(member) = member.filter(|member| member.is_joined) else {
             return Ok(false);
         };
         match message.verb {
@@ -728,7 +715,7 @@ impl Ptpchat {
         }
     }
 
-    /// Merges a received member list of a chat channel into the local one, and reschedules this
+    /// Merges a received member list of an open channel into the local one, and reschedules this
     /// node's next announcement of the list. If the lists have different channel ids, the smaller
     /// id is kept (PT-15).
     fn merge_members(
@@ -746,15 +733,9 @@ impl Ptpchat {
         channel.id = channel.id.min(id);
 
         let listed = || changes.iter().filter(|(.., is_joined)| *is_joined);
-        let is_joined = |node| {
-            channel
-                .members
-                .get(node)
-                .is_some_and(|member| member.is_joined)
-        };
         let is_listed = |node: &ChatNode| listed().any(|(listed, ..)| listed == node);
         // PT-14: a complete announcement suppresses this node's own; an incomplete one triggers it.
-        let is_complete = listed().all(|(node, ..)| is_joined(node))
+        let is_complete = listed().all(|(node, ..)| channel.member(node).is_some())
             && is_listed(&self.local)
             && channel.reachable_members(&self.local).iter().all(is_listed);
 

@@ -21,11 +21,12 @@ const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(152);
 pub struct ChannelSummary {
     /// The name of the channel. It may contain any characters.
     pub name: String,
-    /// `true` if a member must admit each node.
+    /// `true` if the members must admit each other.
     pub is_closed: bool,
     /// `true` if this node has joined the channel.
     pub is_joined: bool,
-    /// The number of members. For a channel that is not joined, this is an unverified claim.
+    /// The number of members. For a channel that is not joined, this is an unverified claim, and
+    /// normally 1 if the channel is closed, since its member list is not flooded.
     pub members: usize,
 }
 
@@ -53,8 +54,6 @@ impl ChannelDirectory {
 
 impl Ptpchat {
     /// Returns the joined channels and those announced in the last 152 s, ordered by name.
-    ///
-    /// A closed channel is announced only while it has a single member.
     #[must_use]
     pub fn channels(&self) -> Vec<ChannelSummary> {
         let mut all = BTreeMap::new();

@@ -190,9 +190,11 @@ pub enum PtpchatEvent {
     NeighbourDown(ChatNode),
     /// The reachable members of the named channel changed. The list includes this node.
     MembersChanged(String, Vec<ChatNode>),
-    /// A node asked to join the named closed channel. Call [`Ptpchat::admit`] to accept it.
+    /// A node that this one has not admitted is in the named closed channel, as a newcomer or as an
+    /// earlier member. Call [`Ptpchat::admit`] to accept it.
     ///
-    /// The event is not repeated while the request is in [`Ptpchat::join_requests`].
+    /// While the request is in [`Ptpchat::join_requests`], the event is repeated only if the node
+    /// joins again.
     JoinRequested(String, ChatNode),
     /// A chat message arrived in a channel.
     Message {
@@ -237,7 +239,8 @@ pub enum MessageError {
     AuthenticationFailed,
 }
 
-/// The reason why an API call by the host application failed. The call had no effect.
+/// The reason why an API call by the host application failed. The call changed no channel, and sent
+/// nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChatError {
@@ -253,6 +256,9 @@ pub enum ChatError {
     /// This node has not joined the chat channel that the call refers to.
     #[error("no matching channel is joined")]
     NotJoined,
+    /// The channel has 48 reachable members, including this node.
+    #[error("the channel is full: it can have at most 48 members")]
+    ChannelFull,
 }
 
 /// The state machine of a ptpchat node. See the [crate documentation](crate) for usage.

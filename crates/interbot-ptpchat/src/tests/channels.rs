@@ -122,17 +122,19 @@ fn members_only_channel_is_unreadable_until_node_is_admitted() {
     );
     assert_eq!([0, 1].map(|index| net.members(index, "tea")), [[0, 1]; 2]);
 
-    let applicant = net.nodes[2].local_node().clone();
-    net.with_node(0, |node, now| node.admit(now, "tea", &applicant))
-        .unwrap();
+    for (member, other) in [(0, 2), (2, 0), (2, 1)] {
+        net.admit(member, "tea", other);
+    }
     net.run(5_000);
-    net.with_node(1, |node, now| node.send_text(now, "tea", "welcome"))
-        .unwrap();
+    for index in 0..2 {
+        net.with_node(index, |node, now| node.send_text(now, "tea", "welcome"))
+            .unwrap();
+    }
     net.run(5_000);
     assert_eq!(
         net.received_texts(2),
-        ["node2: welcome"],
-        "admission by one member must hold for all members"
+        ["node1: welcome"],
+        "an admission must bind no other member"
     );
 }
 
@@ -203,7 +205,7 @@ fn unreachable_member_is_skipped_until_route_returns() {
 }
 
 #[test]
-fn restarted_member_rejoins_without_admission() {
+fn restarted_member_is_still_admitted_by_the_others() {
     for transport in TRANSPORTS {
         for pause in [0, 60_000] {
             let mut net = three_members(transport, true, 1);
@@ -217,6 +219,9 @@ fn restarted_member_rejoins_without_admission() {
                 .unwrap();
             // On UDP the restart goes unnoticed, so routes return only with the periodic ROUTING.
             net.run(12_000);
+            assert_eq!(net.nodes[2].join_requests().count(), 2);
+            net.admit(2, "tea", 0);
+            net.admit(2, "tea", 1);
             assert_eq!(
                 [0, 1, 2].map(|index| net.members(index, "tea")),
                 [[0, 1, 2]; 3],
@@ -245,10 +250,18 @@ fn chat_channel_at_member_limit_evicts_unreachable_member() {
         |n: usize| ChatNode::parse(&format!("00000000-0000-4000-8000-{n:012}")).unwrap();
     net.with_node(0, |node, now| node.join(now, "tea", true))
         .unwrap();
-    for n in 1..=MAX_MEMBERS {
+    for n in 1..MAX_MEMBERS {
         net.with_node(0, |node, now| node.admit(now, "tea", &unknown_node(n)))
             .unwrap();
     }
+    assert_eq!(
+        net.with_node(0, |node, now| node.admit(
+            now,
+            "tea",
+            &unknown_node(MAX_MEMBERS)
+        )),
+        Err(ChatError::ChannelFull)
+    );
     let others = |net: &ChatNetwork| {
         net.nodes[0].channels["tea"].reachable_members(net.nodes[0].local_node())
     };

@@ -80,6 +80,62 @@ fn forged_member_list_admits_no_node() {
     assert_eq!(net.nodes[0].channels["tea"].reachable_members(&ann), [bob]);
 }
 
+/// Returns the data of a message from `sender` about the closed channel `name`.
+fn closed_data(sender: &Ptpchat, name: &str, mut data: Value) -> Value {
+    data["channel"] = name.into();
+    data["channel_id"] = PEER.into();
+    data["closed"] = true.into();
+    data["certificate"] = message::to_base64(&sender.keys.certificate.bytes).into();
+    data
+}
+
+#[test]
+fn list_of_a_member_neither_adds_nor_removes_a_third_node() {
+    let (mut net, [ann, bob, mallory], _) = closed_channel_setup();
+    net.admit(0, "tea", 2);
+    net.events[0].clear();
+
+    let lists = json!({"members": [PEER, mallory.to_string()], "left": [bob.to_string()]});
+    let data = closed_data(&net.nodes[2], "tea", lists);
+    let list = signed(&mut net.nodes[2], "CHANNEL", &ann, data);
+    assert_eq!(inject(&mut net, &list), []);
+}
+
+#[test]
+fn leave_for_a_wrong_list_takes_no_stamp_from_a_forger_or_a_third_node() {
+    let (mut net, [ann, ..], _) = closed_channel_setup();
+    let members =
+        json!([{"node_id": PEER, "stamp": u64::MAX}, {"node_id": ann.to_string(), "stamp": 1}]);
+    let data = closed_data(&net.nodes[1], "milk", json!({"members": members}));
+    let mut list = net.nodes[1].new_message("CHANNEL", Some(ann), 32, message::object(data));
+
+    let now = at(10_000);
+    for (signer, expected) in [(2, vec![]), (1, vec![now.wall.0])] {
+        net.nodes[signer].keys.sign(&mut list);
+        net.nodes[0].handle_datagram(now, address(2), &list.encode(ChatTransport::Udp));
+        let leaves = sent_data(&mut net.nodes[0], "LEAVE");
+        let stamps: Vec<_> = leaves.iter().map(|leave| leave["stamp"].clone()).collect();
+        assert_eq!(stamps, expected);
+    }
+}
+
+#[test]
+fn flood_of_join_requests_is_bounded() {
+    let (mut net, [ann, ..], _) = closed_channel_setup();
+    for seed in 10..120 {
+        let mut stranger = node(seed, ChatTransport::Udp, at(0));
+        let data = closed_data(&stranger, "tea", json!({}));
+        assert_eq!(
+            inject(&mut net, &signed(&mut stranger, "JOIN", &ann, data)),
+            [PtpchatEvent::JoinRequested("tea".into(), stranger.local)]
+        );
+    }
+    assert_eq!(
+        net.nodes[0].join_requests().count(),
+        admission::MAX_JOIN_REQUESTS
+    );
+}
+
 #[test]
 fn channel_key_from_non_member_or_with_legacy_cipher_is_rejected() {
     let (mut net, [ann, bob, mallory], id) = closed_channel_setup();

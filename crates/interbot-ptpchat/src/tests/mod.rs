@@ -1,5 +1,6 @@
 //! Unit tests, with single nodes and with simulated networks.
 
+mod admission;
 mod attachments;
 mod channels;
 mod chat;

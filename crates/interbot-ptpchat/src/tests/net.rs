@@ -68,7 +68,7 @@ pub(super) struct Packet(Vec<u8>);
 impl Payload for Packet {}
 
 pub(super) struct ChatNetwork {
-    env: TestNetwork<Packet>,
+    pub(super) env: TestNetwork<Packet>,
     pub(super) nodes: Vec<Ptpchat>,
     pub(super) events: Vec<Vec<PtpchatEvent>>,
     transport: ChatTransport,
@@ -127,16 +127,16 @@ impl ChatNetwork {
         index: usize,
         call: impl FnOnce(&mut Ptpchat, Now) -> T,
     ) -> T {
-        let now = self.now();
+        let now = self.now(index);
         let result = call(&mut self.nodes[index], now);
         self.flush(index);
         result
     }
 
-    fn now(&self) -> Now {
+    fn now(&self, index: usize) -> Now {
         Now {
             instant: Instant::ZERO + self.env.now(),
-            wall: UnixMillis(self.env.wall_clock_ms(0, WALL)),
+            wall: UnixMillis(self.env.wall_clock_ms(index, WALL)),
         }
     }
 
@@ -204,10 +204,17 @@ impl ChatNetwork {
             &Identity::from_seed([seed; 32]),
             self.nodes[index].config.clone(),
             [100 + seed; 32],
-            self.now(),
+            self.now(index),
         );
         self.events[index].clear();
         self.start(index);
+    }
+
+    /// Lets the node `member` admit the node `other` to a closed channel.
+    pub(super) fn admit(&mut self, member: usize, name: &str, other: usize) {
+        let other = self.nodes[other].local_node().clone();
+        self.with_node(member, |node, now| node.admit(now, name, &other))
+            .expect("the channel is joined and has room");
     }
 
     /// Runs the network for `ms` milliseconds.
@@ -275,7 +282,7 @@ impl Simulation for ChatNetwork {
     }
 
     fn handle(&mut self, index: usize, input: Input<Packet>) {
-        let now = self.now();
+        let now = self.now(index);
         match input {
             Input::Start | Input::Undeliverable { .. } => {}
             Input::Crash => self.streams.retain(|(node, _), _| *node != index),

@@ -259,10 +259,14 @@ fn list_channels(channels: &[ChannelSummary]) -> Reply {
         list.push(
             json!({"channel": name, "closed": is_closed, "joined": is_joined, "members": members}),
         );
-        let plural = if *members == 1 { "" } else { "s" };
+        let count = match members {
+            _ if *is_closed && !is_joined => "members unknown".into(),
+            1 => "1 member".into(),
+            _ => format!("{members} members"),
+        };
         let closed = if *is_closed { ", closed" } else { "" };
         let joined = if *is_joined { ", joined" } else { "" };
-        lines.push(format!("{name}: {members} member{plural}{closed}{joined}"));
+        lines.push(format!("{name}: {count}{closed}{joined}"));
     }
     if lines.is_empty() {
         lines.push("no channel is known; create one with /join CHANNEL".into());
