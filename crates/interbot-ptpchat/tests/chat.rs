@@ -199,6 +199,36 @@ fn commands_list_join_attach_save_leave_and_quit() {
 }
 
 #[test]
+fn admit_takes_an_id_and_opens_one_channel() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |name: &str, extra: &[&str]| {
+        let args = [&["--listen", "127.0.0.1:0", "--closed"], extra].concat();
+        Terminal::open(name, &dir.path().join(name), &args)
+    };
+    let mut ann = open("ann", &["--ask"]);
+    ann.type_line("/join the lobby");
+    let mut eve = open("eve", &["--dial", &ann.address]);
+    let request = ann.next("asks");
+    let id = request["node_id"].as_str().unwrap();
+    ann.type_line(&format!("/admit {id}"));
+    assert_eq!(
+        ann.next("refused")["why"],
+        format!("{id} is not waiting to join the lobby")
+    );
+
+    eve.type_line("/join the lobby");
+    ann.next("asks");
+    ann.type_line("/admit eve");
+    ann.next("refused");
+
+    ann.type_line(&format!("/admit {id} the lobby"));
+    assert_eq!(ann.next("admitted")["channel"], "the lobby");
+    ann.type_line("/channels");
+    let channels = &ann.next("channels")["channels"];
+    assert_eq!([&channels[0]["members"], &channels[1]["members"]], [1, 2]);
+}
+
+#[test]
 fn dialled_address_that_does_not_respond_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

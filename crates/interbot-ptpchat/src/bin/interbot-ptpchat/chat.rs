@@ -127,11 +127,6 @@ impl Chat {
         self.node.leave(self.clock.now(), channel).is_ok()
     }
 
-    /// Admits `node` to a closed channel. A request for a channel that was left since is ignored.
-    pub(crate) fn admit(&mut self, channel: &str, node: &ChatNode) {
-        let _ = self.node.admit(self.clock.now(), channel, node);
-    }
-
     fn handle_event(&mut self, event: Event) -> io::Result<()> {
         let delivery = |to: &ChatNode, id: Guid| json!({"node_id": to.id.to_string(), "msg_id": id.to_string()});
         match event {
@@ -234,13 +229,16 @@ impl Chat {
 
     fn handle_join_request(&mut self, channel: &str, node: &ChatNode) -> io::Result<()> {
         if !self.args.ask {
-            self.admit(channel, node);
+            // If the channel is full, the request is reported again later.
+            let _ = self.node.admit(self.clock.now(), channel, node);
             return Ok(());
         }
 
         let id = node.id.to_string();
         let name = display_name(node);
-        let text = format!("{name} asks to join {channel}; type /admit {id} to accept");
+        let text = format!(
+            "{name} asks to join {channel}; to accept, check the id and type /admit {id} {channel}"
+        );
         let fields = json!({"channel": channel, "node_id": id, "name": &*node.name});
         self.emit("asks", fields, [text])
     }
@@ -290,7 +288,7 @@ impl Chat {
 }
 
 /// Returns a node's name, or the start of its id if the name is not known.
-fn display_name(node: &ChatNode) -> String {
+pub(crate) fn display_name(node: &ChatNode) -> String {
     if node.name.is_empty() {
         node.id.to_string()[..8].into()
     } else {

@@ -5,21 +5,21 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use interbot::api::{Error, ErrorKind};
-use interbot_ptpchat::{Attachment, ChannelSummary, ChatNode, MAX_ATTACHMENT_BYTES};
+use interbot_ptpchat::{Attachment, ChannelSummary, Guid, MAX_ATTACHMENT_BYTES};
 use serde_json::{Value, json};
 
-use crate::chat::{Chat, Draft, MAX_PENDING};
+use crate::chat::{Chat, Draft, MAX_PENDING, display_name};
 use crate::io_error;
 
 const HELP: &str = "\
-/join CHANNEL     join a channel, or switch to it; messages go to that channel
-/leave [CHANNEL]  leave the current channel, or the named one
-/channels         list the joined channels and those that others announce
-/attach FILE      send a file of at most 32 KiB
-/save N [FILE]    save the received attachment N, without overwriting a file
-/admit NODE       let a node into a closed channel
-/quit             leave all channels and exit
-//TEXT            send a message that starts with /";
+/join CHANNEL        join a channel, or switch to it; messages go to that channel
+/leave [CHANNEL]     leave the current channel, or the named one
+/channels            list the joined channels and those that others announce
+/attach FILE         send a file of at most 32 KiB
+/save N [FILE]       save the received attachment N, without overwriting a file
+/admit ID [CHANNEL]  talk with a node in the current closed channel, or the named one
+/quit                leave all channels and exit
+//TEXT               send a message that starts with /";
 
 /// The response to a line.
 pub(crate) enum Reply {
@@ -84,7 +84,7 @@ impl Chat {
             "channels" => Ok(list_channels(&self.node.channels())),
             "attach" => self.send_to_current("", vec![read_attachment(Path::new(argument))?]),
             "save" => self.save(argument),
-            "admit" => self.admit_requested(argument),
+            "admit" => self.admit(argument),
             "quit" => {
                 self.is_quitting = true;
                 Ok(Reply::Silent)
@@ -219,29 +219,36 @@ impl Chat {
         })
     }
 
-    /// Admits the node with this id or name, if it is the only such node that has asked to join.
-    fn admit_requested(&mut self, target: &str) -> Result<Reply, Error> {
-        let is_target = |node: &ChatNode| node.id.to_string() == target || *node.name == *target;
-        let requests: Vec<_> = self
+    /// Grants one node's request to join one channel.
+    fn admit(&mut self, argument: &str) -> Result<Reply, Error> {
+        let (id, channel) = match argument.split_once(' ') {
+            Some((id, channel)) => (id, channel.trim().into()),
+            None => (argument, self.current()?),
+        };
+        let hint = "copy the /admit command that was shown with the request";
+        let id = Guid::parse(id).ok_or_else(|| {
+            invalid("/admit needs a node's id, because anybody can take a name").with_hint(hint)
+        })?;
+
+        let request = self
             .node
             .join_requests()
-            .filter(|(_, node)| is_target(node))
-            .map(|(channel, node)| (channel.to_owned(), node.clone()))
-            .collect();
-
-        let Some((_, first)) = requests.first() else {
-            return Err(invalid("no node with that name or id has asked to join"));
+            .find(|(requested, node)| *requested == channel && node.id == id);
+        let Some(node) = request.map(|(_, node)| node.clone()) else {
+            return Err(invalid(format!("{id} is not waiting to join {channel}")).with_hint(hint));
         };
-        if requests.iter().any(|(_, node)| node != first) {
-            return Err(
-                invalid(format!("several nodes are named {target}")).with_hint("use the id")
-            );
-        }
+        self.node
+            .admit(self.clock.now(), &channel, &node)
+            .map_err(invalid)?;
 
-        for (channel, node) in &requests {
-            self.admit(channel, node);
-        }
-        Ok(Reply::Silent)
+        let name = display_name(&node);
+        Ok(Reply::Event {
+            name: "admitted",
+            fields: json!({"channel": channel, "node_id": id.to_string()}),
+            lines: vec![format!(
+                "admitted {name} to {channel}; you can talk if {name} has admitted you too"
+            )],
+        })
     }
 }
 

@@ -55,7 +55,7 @@ struct Args {
     /// Join closed channels, which only their members can read.
     #[arg(long)]
     closed: bool,
-    /// Admit a node to a closed channel only on `/admit NODE`. By default all nodes are admitted.
+    /// Admit a node to a closed channel only on `/admit ID`. By default all nodes are admitted.
     #[arg(long, requires = "closed")]
     ask: bool,
     /// Print one JSON object per line.
