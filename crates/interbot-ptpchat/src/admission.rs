@@ -93,15 +93,15 @@ impl Ptpchat {
             return self.update_request(name, from, stamp, is_joined);
         };
 
+        // PT-14: the members' lists may differ for good, so a difference triggers nothing. But a
+        // member that has joined again has forgotten this node, its key, and the texts it has seen.
         let has_rejoined = is_joined && stamp > member.stamp;
         channel.id = channel.id.min(id);
-        self.update_members(name, &[(from.clone(), stamp, is_joined)]);
-
-        // PT-14: the members' lists may differ for good, so a difference triggers nothing. But a
-        // member that has joined again has forgotten this node.
         if has_rejoined {
+            channel.prepare_key_for(from, &mut self.random, self.now);
             self.schedule_announce(Some(name));
         }
+        self.update_members(name, &[(from.clone(), stamp, is_joined)]);
     }
 
     /// Records and reports a non-member's request to join, or withdraws it if the node has left.

@@ -10,6 +10,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use interbot::internal::crypto::Random;
 use interbot::macros::trace;
 use interbot::{Instant, Now, UnixMillis};
 use serde_json::{Value, json};
@@ -157,6 +158,24 @@ impl Channel {
             .get(node)
             .map_or(1, |member| member.stamp + 1)
             .max(earliest)
+    }
+
+    /// Replaces this node's sender key (PT-21).
+    fn replace_key(&mut self, random: &mut Random, now: Now) {
+        let created = UnixMillis(now.wall.0.max(self.key.created.0 + 1));
+        self.key = ChannelKey::new(random.secret(), created);
+        for member in self.members.values_mut() {
+            member.key_sent = false;
+        }
+    }
+
+    /// Arranges that a new or returning member is sent a key that opens no earlier text (PT-21).
+    pub(super) fn prepare_key_for(&mut self, node: &ChatNode, random: &mut Random, now: Now) {
+        if self.key.is_used() {
+            self.replace_key(random, now);
+        } else if let Some(member) = self.members.get_mut(node) {
+            member.key_sent = false;
+        }
     }
 
     /// Builds the JSON body of a message about this chat channel: the fields that identify the
@@ -321,9 +340,8 @@ impl Ptpchat {
 
     // Periodic work.
 
-    /// Applies joins and leaves to a chat channel, and updates which members are reachable. If a
-    /// member left or became unreachable, rotates the key with which this node encrypts its
-    /// messages (PT-21).
+    /// Applies joins and leaves to a chat channel, and updates which members are reachable. If
+    /// those change, replaces this node's sender key as PT-21 requires.
     pub(super) fn update_members(&mut self, name: &str, changes: &[(ChatNode, u64, bool)]) {
         let Some(channel) = self.channels.get(name) else {
             return;
@@ -363,14 +381,10 @@ impl Ptpchat {
 
         let after = channel.reachable_members(&self.local);
         if before.iter().any(|node| !after.contains(node)) {
-            let created = UnixMillis(self.now.wall.0.max(channel.key.created.0 + 1));
-            channel.key = ChannelKey::new(self.random.secret(), created);
-            for member in channel.members.values_mut() {
-                member.key_sent = false;
-            }
+            channel.replace_key(&mut self.random, self.now);
         }
-
-        if after.iter().any(|node| !before.contains(node)) {
+        for node in after.iter().filter(|node| !before.contains(node)) {
+            channel.prepare_key_for(node, &mut self.random, self.now);
             self.routes_expected_until = self.now.instant + ROUTE_CONVERGENCE_TIME;
         }
         if before != after {

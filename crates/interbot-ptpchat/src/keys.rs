@@ -225,6 +225,11 @@ impl ChannelKey {
         }
     }
 
+    /// Returns `true` if this node has encrypted anything with the key.
+    pub(super) const fn is_used(&self) -> bool {
+        self.send_counter > 0
+    }
+
     /// Encrypts a text or an attachment together with a replay counter. Returns the nonce followed
     /// by the ciphertext.
     pub(super) fn seal(&mut self, plaintext: &[u8], aad: &[u8], random: &mut Random) -> Vec<u8> {

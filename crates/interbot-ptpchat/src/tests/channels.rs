@@ -101,6 +101,37 @@ fn members_only_channel_keys_are_rotated_when_member_leaves() {
 }
 
 #[test]
+fn new_or_restarted_member_gets_no_key_for_earlier_texts() {
+    for is_restart in [false, true] {
+        let mut net = three_members(ChatTransport::Tcp, true, 1);
+        if !is_restart {
+            net.with_node(2, |node, now| node.leave(now, "tea"))
+                .unwrap();
+            net.run(2_000);
+        }
+        net.with_node(0, |node, now| node.send_text(now, "tea", "before"))
+            .unwrap();
+        net.run(1_000);
+        let (text, aad) = last_ciphertext(&net, 0, 1);
+
+        net.restart(2);
+        net.with_node(2, |node, now| node.dial(now, address(1)));
+        net.with_node(2, |node, now| node.join(now, "tea", true))
+            .unwrap();
+        net.run_and_admit(5_000);
+        net.with_node(0, |node, now| node.send_text(now, "tea", "after"))
+            .unwrap();
+        net.run(5_000);
+        assert_eq!(net.received_texts(2), ["node1: after"]);
+
+        let members = &mut net.nodes[2].channels.get_mut("tea").unwrap().members;
+        for key in members.values_mut().flat_map(|member| &mut member.keys) {
+            assert_eq!(key.open(&text, &aad), None, "restart: {is_restart}");
+        }
+    }
+}
+
+#[test]
 fn members_only_channel_is_unreadable_until_node_is_admitted() {
     let mut net = ChatNetwork::line(3, ChatTransport::Tcp, 1, 0);
     for index in 0..2 {
