@@ -375,8 +375,8 @@ impl Ptpchat {
             .iter_mut()
             .filter(|(node, _)| **node != self.local)
         {
-            member.is_unreachable =
-                member.stamp + UNREACHABLE_GRACE_MS < self.now.wall.0 && unreachable.contains(node);
+            let is_new = member.stamp.abs_diff(self.now.wall.0) <= UNREACHABLE_GRACE_MS;
+            member.is_unreachable = !is_new && unreachable.contains(node);
         }
 
         let after = channel.reachable_members(&self.local);

@@ -423,6 +423,16 @@ fn member_list_flood_is_bounded() {
 }
 
 #[test]
+fn future_stamp_does_not_keep_a_member_reachable() {
+    let (mut node, write) = open_channel_setup();
+    let absent = json!({"node_id": "33333333-3333-4333-8333-333333333333", "stamp": u64::MAX});
+    let list = write("CHANNEL", PEER, 1, json!({"members": [absent]}));
+    node.handle_datagram(at(0), address(1), &list);
+    node.handle_timeout(at(60_000));
+    assert_eq!(node.channels["tea"].reachable_members(&node.local), []);
+}
+
+#[test]
 fn largest_messages_fit_8192_bytes() {
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         let (mut node, channel) = (super::net::node(1, transport, at(0)), "x".repeat(64));
