@@ -214,8 +214,13 @@ impl Message {
     /// Encodes the message as ASCII-only JSON with `\u` escapes, because ptpchat's reference client
     /// replaces non-ASCII bytes with question marks.
     pub(super) fn encode(&self, transport: ChatTransport) -> Vec<u8> {
+        let json = serde_json::to_string(&self.to_json(transport)).expect("all keys are strings");
+        if json.is_ascii() {
+            return json.into_bytes();
+        }
+
         let mut ascii = String::new();
-        for c in self.to_json(transport).to_string().chars() {
+        for c in json.chars() {
             if c.is_ascii() {
                 ascii.push(c);
             } else {
