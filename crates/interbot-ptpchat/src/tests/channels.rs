@@ -10,7 +10,7 @@ const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
 /// Returns a test network of three nodes in a line topology, which have all joined one chat
 /// channel.
-fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> ChatNetwork {
+fn three_members(transport: ChatTransport, is_closed: bool, seed: u64) -> ChatNetwork {
     let mut net = ChatNetwork::line(3, transport, seed, 0);
     for index in 0..3 {
         net.with_node(index, |node, now| node.join(now, "tea", is_closed))

@@ -552,7 +552,7 @@ fn message_in_routing_loop_is_reported_as_undelivered_once_for_more_seeds() {
     send_into_routing_loop(5..41);
 }
 
-fn send_into_routing_loop(seeds: core::ops::Range<u8>) {
+fn send_into_routing_loop(seeds: core::ops::Range<u64>) {
     // On UDP, the seed decides which ACKs are duplicated and which arrive late.
     let udp = seeds.map(|seed| (ChatTransport::Udp, seed));
     for (transport, seed) in udp.chain([(ChatTransport::Tcp, 1)]) {

@@ -8,6 +8,7 @@ mod fields;
 mod first_dialect;
 mod hostile;
 mod net;
+mod recovery;
 mod reference_server;
 mod vectors;
 

@@ -90,9 +90,9 @@ fn seed_of(index: usize) -> u8 {
 }
 
 impl ChatNetwork {
-    pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss_percent: u8) -> Self {
+    pub(super) fn new(count: usize, transport: ChatTransport, seed: u64, loss_percent: u8) -> Self {
         let mut net = Self {
-            env: TestNetwork::new(count, seed.into()),
+            env: TestNetwork::new(count, seed),
             nodes: (0..count)
                 .map(|index| node(seed_of(index), transport, at(0)))
                 .collect(),
@@ -110,7 +110,12 @@ impl ChatNetwork {
 
     /// Creates a simulated network with a line topology, in which each node dials its predecessor
     /// and can reach only the adjacent nodes.
-    pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss_percent: u8) -> Self {
+    pub(super) fn line(
+        count: usize,
+        transport: ChatTransport,
+        seed: u64,
+        loss_percent: u8,
+    ) -> Self {
         let mut net = Self::new(count, transport, seed, loss_percent);
         net.blocked = (0..count)
             .flat_map(|a| (0..count).map(move |b| (a, b)))
@@ -160,7 +165,7 @@ impl ChatNetwork {
             .is_none_or(|nat| nat.contains(&address(from)))
     }
 
-    fn send(&mut self, from: usize, target: SocketAddr, bytes: Vec<u8>) {
+    pub(super) fn send(&mut self, from: usize, target: SocketAddr, bytes: Vec<u8>) {
         self.sent.push((from, bytes.clone()));
         let to = self.contact(from, target);
         if self.blocked.contains(&(from, to)) {
@@ -180,7 +185,7 @@ impl ChatNetwork {
 
     fn open_stream(&mut self, from: usize, target: SocketAddr) {
         let to = self.contact(from, target);
-        if self.blocked.contains(&(from, to)) || !self.passes_nat(from, to) {
+        if self.blocked.contains(&(from, to)) || !self.passes_nat(from, to) || !self.env.is_up(to) {
             self.with_node(from, |node, now| node.handle_disconnected(now, target));
         } else if !self.streams.contains_key(&(from, to)) {
             // As in TCP, a new connection between the same ports resets a half-closed one.
@@ -203,7 +208,7 @@ impl ChatNetwork {
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             self.nodes[index].config.clone(),
-            [100 + seed; 32],
+            core::array::from_fn(|_| self.env.rng.u8(..)),
             self.now(index),
         );
         self.events[index].clear();
