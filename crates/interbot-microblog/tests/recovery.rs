@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +18,7 @@ use interbot_microblog::{
     BlogAction, BlogConfig, BlogEvent, BlogKey, BlogName, BlogRequest, Microblog, Rendezvous,
     RendezvousAction,
 };
-use interbot_testkit::network::{Input, Payload, Simulation, TestNetwork};
+use interbot_testkit::network::{Input, Payload, Simulation, TestNetwork, check_seeds};
 
 /// A publisher and then its follower may each wait for a timeout of 33 s and a backoff of 90 s.
 const RECOVERY_TIME: Duration = Duration::from_secs(300);
@@ -312,8 +311,7 @@ impl Simulation for World {
     }
 }
 
-/// Runs one schedule, and returns how long the recovery took.
-fn check_recovery(seed: u64) -> Duration {
+fn check_recovery(seed: u64) {
     let mut world = World::new(seed);
     let mut order = [SERVER, ANN, BOB];
     world.net.rng.shuffle(&mut order);
@@ -347,24 +345,15 @@ fn check_recovery(seed: u64) -> Duration {
         assert!(world.net.now() < healed_at + RECOVERY_TIME, "no recovery");
         world.run_for(Duration::from_secs(1));
     }
-    world.net.now() - healed_at
-}
-
-fn check_seeds(seeds: Range<u64>) {
-    let slowest = match std::env::var("INTERBOT_SEED") {
-        Ok(seed) => check_recovery(seed.parse().unwrap()),
-        Err(_) => seeds.map(check_recovery).max().unwrap(),
-    };
-    println!("the slowest recovery took {slowest:?}");
 }
 
 #[test]
 fn names_and_posts_recover_from_random_faults() {
-    check_seeds(0..8);
+    check_seeds(0..8, check_recovery);
 }
 
 #[test]
-#[ignore = "runs 1,000 further seeds"]
+#[ignore = "slow; run by .ci/long"]
 fn names_and_posts_recover_from_random_faults_with_many_seeds() {
-    check_seeds(8..1_008);
+    check_seeds(8..1_008, check_recovery);
 }

@@ -58,6 +58,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
+use std::panic::catch_unwind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -678,4 +680,20 @@ impl<M, E> Drop for TestNetwork<M, E> {
             eprintln!("test failed in {self:?}");
         }
     }
+}
+
+/// Runs `check` with each of `seeds`, or only with the one in the environment variable
+/// `INTERBOT_SEED`.
+///
+/// # Panics
+///
+/// Panics if `check` does for any seed, and lists all such seeds.
+pub fn check_seeds(seeds: Range<u64>, check: fn(u64)) {
+    if let Ok(seed) = std::env::var("INTERBOT_SEED") {
+        return check(seed.parse().expect("INTERBOT_SEED is a number"));
+    }
+
+    let fails = |seed: &u64| catch_unwind(|| check(*seed)).is_err();
+    let failed: Vec<u64> = seeds.filter(fails).collect();
+    assert!(failed.is_empty(), "fails with INTERBOT_SEED in {failed:?}");
 }

@@ -5,11 +5,10 @@
 //! schedule, set `INTERBOT_SEED`.
 
 use std::ops::Range;
-use std::panic::catch_unwind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot_testkit::network::{Rng, Simulation};
+use interbot_testkit::network::{Rng, Simulation, check_seeds};
 
 use super::SECOND;
 use super::friends::{befriend, send_text};
@@ -270,23 +269,13 @@ fn check_recovery(seed: u64) {
     scenario.assert_texts_are_accounted_for();
 }
 
-fn check_seeds(seeds: Range<u64>) {
-    if let Ok(seed) = std::env::var("INTERBOT_SEED") {
-        return check_recovery(seed.parse().expect("INTERBOT_SEED is a number"));
-    }
-
-    let fails = |seed: &u64| catch_unwind(|| check_recovery(*seed)).is_err();
-    let failed: Vec<u64> = seeds.filter(fails).collect();
-    assert!(failed.is_empty(), "fails with INTERBOT_SEED in {failed:?}");
-}
-
 #[test]
 fn network_recovers_from_random_faults() {
-    check_seeds(0..20);
+    check_seeds(0..20, check_recovery);
 }
 
 #[test]
 #[ignore = "slow; run by .ci/long"]
 fn network_recovers_from_random_faults_with_many_seeds() {
-    check_seeds(0..1_000);
+    check_seeds(0..1_000, check_recovery);
 }

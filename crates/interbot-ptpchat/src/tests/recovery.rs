@@ -5,9 +5,7 @@
 //! sender's will. [`RECOVERY_SECONDS`] after the last fault, a text is read exactly if both nodes
 //! admit each other. In an open channel, that is true of all nodes.
 
-use core::ops::Range;
-
-use interbot_testkit::network::Simulation;
+use interbot_testkit::network::{Simulation, check_seeds};
 
 use super::net::{ChatNetwork, address};
 use crate::*;
@@ -222,27 +220,13 @@ fn check_recovery(seed: u64) {
     }
 }
 
-/// Checks `seeds`, or only the one in the environment variable `INTERBOT_SEED`.
-fn check_seeds(seeds: Range<u64>) {
-    if let Ok(seed) = std::env::var("INTERBOT_SEED") {
-        return check_recovery(seed.parse().expect("INTERBOT_SEED is a number"));
-    }
-
-    let fails = |seed: &u64| std::panic::catch_unwind(|| check_recovery(*seed)).is_err();
-    let failed: Vec<_> = seeds.filter(fails).collect();
-    assert!(
-        failed.is_empty(),
-        "repeat with INTERBOT_SEED set to one of {failed:?}"
-    );
-}
-
 #[test]
 fn text_after_faults_is_read_exactly_if_both_nodes_admit_each_other() {
-    check_seeds(0..3);
+    check_seeds(0..3, check_recovery);
 }
 
 #[test]
 #[ignore = "slow; run by .ci/long"]
 fn text_after_faults_is_read_exactly_if_both_nodes_admit_each_other_for_more_seeds() {
-    check_seeds(3..1_003);
+    check_seeds(3..1_003, check_recovery);
 }

@@ -3,9 +3,7 @@
 //!
 //! `INTERBOT_SEED` repeats one seed.
 
-use core::ops::Range;
-
-use interbot_testkit::network::Rng;
+use interbot_testkit::network::{Rng, check_seeds};
 
 use super::*;
 
@@ -117,24 +115,17 @@ fn check_recovery(seed: u64) {
         let lengths = |net: &Network| Vec::from_iter((0..nodes).map(|node| net.blocks(node)));
         let expected = vec![net.hosts[ORIGIN].blocks; nodes];
         net.run_until(RECOVERY_TIME, |net| lengths(net) == expected);
-        assert_eq!(lengths(&net), expected, "INTERBOT_SEED={seed}");
-    }
-}
-
-fn check_seeds(seeds: Range<u64>) {
-    match std::env::var("INTERBOT_SEED") {
-        Ok(seed) => check_recovery(seed.parse().unwrap()),
-        Err(_) => seeds.for_each(check_recovery),
+        assert_eq!(lengths(&net), expected);
     }
 }
 
 #[test]
 fn nodes_reach_the_tip_after_random_faults() {
-    check_seeds(0..12);
+    check_seeds(0..12, check_recovery);
 }
 
 #[test]
-#[ignore = "takes minutes without optimisation"]
+#[ignore = "slow; run by .ci/long"]
 fn nodes_reach_the_tip_after_random_faults_with_many_seeds() {
-    check_seeds(0..1_000);
+    check_seeds(0..1_000, check_recovery);
 }
