@@ -719,18 +719,17 @@ impl Cluster {
     /// Handles a text that a friend sent via the controllers. The first one tells this bot that the
     /// dials have failed in both directions.
     fn handle_routed_text(&mut self, from: BotId, id: SessionId, segment: Segment) {
-        if !self.sessions.contains_key(&from) {
+        let Some(session) = self.sessions.get(&from) else {
             // G-22: this bot may have restarted, and a call ends the friend's stale session. If
             // this fails, the friend repeats the text.
             let _ = self.request_session(from);
             return;
-        }
-
-        let session = self.sessions.get(&from);
-        let Some(session) = session.filter(|session| session.id() == Some(id)) else {
+        };
+        if session.id() != Some(id) {
             debug!(%from, "dropping routed text of another session");
             return;
-        };
+        }
+
         if !session.is_connected() {
             self.open_routed_path(from);
         }
