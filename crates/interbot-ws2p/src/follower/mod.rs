@@ -123,7 +123,7 @@ struct SyncLink {
 /// It is for hosts that do not apply the rules of the currency. It therefore accepts a block only
 /// from a *source*, which is an address that the host [names](Self::add_source), or if the issuer
 /// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
-/// memory, and as many pending identities, certifications and memberships each.
+/// memory, and 1,000 pending documents of each kind: identities, certifications and memberships.
 ///
 /// It asks each peer for its tip every minute, and closes the link of one that has stopped
 /// responding (WS-40).
@@ -275,14 +275,14 @@ impl Follower {
                 let is_wanted = |end: &Blockstamp| {
                     end.number >= oldest && newest.is_none_or(|newest| end.number > newest)
                 };
-                if let Some(source) = self.syncs.get_mut(&link) {
-                    source.remaining = target.chunks().filter(is_wanted).collect();
+                if let Some(sync) = self.syncs.get_mut(&link) {
+                    sync.remaining = target.chunks().filter(is_wanted).collect();
                 }
                 self.fetch_chunk(now, node, link);
             }
             Ws2pEvent::Disconnected { link, .. } => {
-                if let Some(source) = self.syncs.remove(&link) {
-                    node.dial_v2(now, &source.url);
+                if let Some(sync) = self.syncs.remove(&link) {
+                    node.dial_v2(now, &sync.url);
                 }
                 self.obstructed.remove(&link);
                 self.reported_tips.remove(&link);
@@ -387,7 +387,8 @@ impl Follower {
         };
         let has_changed = self.reported_tips.insert(link, tip) != Some(tip);
 
-        // A block that cannot extend the chain is not stored, and would be fetched at each refresh.
+        // The tip of a peer that is not ahead may be a block that the chain does not store. Fetch
+        // it once, and not at each refresh.
         if let Some(tip) = tip
             && (has_changed || self.is_ahead(tip))
         {
@@ -426,10 +427,10 @@ impl Follower {
     /// Requests the next run of blocks on a blockchain download (sync) link, or closes the link if
     /// none is left.
     fn fetch_chunk(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
-        let next = self.syncs.get_mut(&link).and_then(|source| {
+        let next = self.syncs.get_mut(&link).and_then(|sync| {
             // Other peers may have delivered some chunks in the meantime.
-            source.remaining.retain(|last| !self.chain.contains(last));
-            source.remaining.pop_front()
+            sync.remaining.retain(|last| !self.chain.contains(last));
+            sync.remaining.pop_front()
         });
         match next {
             Some(last) => self.request(now, node, link, Query::Chunk { last }, Purpose::SyncChunk),
