@@ -15,8 +15,9 @@ use crate::text::{PubKey, Ws2pId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// The connection would be a loop or a duplicate: the peer is this node itself, or it uses this
-    /// node's public key and a link to its node id (WS2PID) already exists.
+    /// The connection would be a loop or a duplicate: the peer is this node itself, or it reflects
+    /// one of this node's challenges, or it uses this node's public key and a link to its node id
+    /// (WS2PID) already exists.
     OwnNode,
     /// The peer's key is banned for repeatedly sending the same invalid document.
     Banned,

@@ -1,4 +1,4 @@
-//! Tests of [`Follower`], and of the links to its sources (WS-12, WS-37, WS-38).
+//! Tests of [`Follower`], and of the links to its sources (WS-12, WS-37, WS-38, WS-40).
 
 mod net;
 mod recovery;
