@@ -617,15 +617,15 @@ impl Cluster {
         self.dial_missing_links(&desired);
     }
 
-    /// Closes the oldest outbound link to a controller if there are too many, as there are after
-    /// dialling a new successor.
+    /// Closes an outbound link to a controller if there are too many, as there are after dialling a
+    /// new successor. The oldest ones stay, because anybody can become the successor (G-20).
     fn close_surplus_controller_link(&mut self) {
         let outbound = self.outbound_controller_links();
-        let oldest = outbound
+        let newest = outbound
             .iter()
-            .find(|(_, peer)| Some(*peer) != self.successor);
+            .rfind(|(_, peer)| Some(*peer) != self.successor);
         if outbound.len() > TARGET_CONTROLLER_LINKS
-            && let Some((link, _)) = oldest
+            && let Some((link, _)) = newest
         {
             self.close(*link, CloseCode::GoingAway);
         }

@@ -666,7 +666,8 @@ fn controller_with_enough_links_and_a_full_list_links_to_each_new_successor() {
     net.max_members = 1;
     let others = net.add_members(8);
     let controller = net.add_member();
-    assert_eq!(net.cluster(controller).outbound_controller_links().len(), 3);
+    let established = net.cluster(controller).outbound_controller_links();
+    assert_eq!(established.len(), 3);
     net.crash(RELAY);
 
     let entry = |(key, ip)| ClusterMember {
@@ -692,5 +693,8 @@ fn controller_with_enough_links_and_a_full_list_links_to_each_new_successor() {
         assert!(cluster.link_with(&key, LinkPurpose::Controller).is_some());
         assert_eq!(cluster.outbound_controller_links().len(), 3);
         assert!(cluster.known_controllers.len() <= 64);
+
+        // Anybody can become the successor, which must not cost the oldest links.
+        assert_eq!(cluster.outbound_controller_links()[..2], established[..2]);
     }
 }
