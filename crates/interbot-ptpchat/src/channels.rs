@@ -49,9 +49,11 @@ const UNREACHABLE_GRACE_MS: u64 = 1_000 * MAX_TTL as u64;
 /// How long after a member has become known a text waits for a route, which takes up to a second
 /// per hop to arrive.
 const ROUTE_CONVERGENCE_TIME: Duration = Duration::from_secs(5);
-/// How far the timestamp of a chat channel join or leave may be ahead of the local clock, in
-/// milliseconds. Later timestamps are clamped.
+/// How far the stamp of a join or leave in an open channel may be ahead of the local clock, in
+/// milliseconds.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
+/// The latest stamp in a closed channel, in the year 2286. More digits would lengthen member lists.
+const MAX_CLOSED_STAMP: u64 = 9_999_999_999_999;
 
 /// A channel that this node has joined.
 pub(super) struct Channel {
@@ -106,7 +108,7 @@ impl Channel {
 
     /// Records that `node` joined or left the chat channel, unless a later change is known (PT-13).
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
-        let stamp = stamp.min(now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
+        let stamp = stamp.min(latest_stamp(self.is_closed, now));
         if !self.members.contains_key(node) && self.members.len() >= MAX_MEMBERS {
             // PT-16: evict the oldest former member, or else the oldest unreachable one.
             let absent = self
@@ -186,6 +188,18 @@ impl Channel {
         );
         data.extend(object(extra));
         data
+    }
+}
+
+/// Returns the value to which later stamps are reduced (PT-13).
+///
+/// A cap that moves with the clock makes each repetition of a capped stamp look new. A closed
+/// channel needs none, because no node can set the stamp of another.
+const fn latest_stamp(is_closed: bool, now: Now) -> u64 {
+    if is_closed {
+        MAX_CLOSED_STAMP
+    } else {
+        now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS)
     }
 }
 
@@ -550,7 +564,7 @@ impl Ptpchat {
             return Err(MessageError::UnsupportedCipher(cipher));
         }
 
-        let changes = self.parse_member_changes(from, message)?;
+        let changes = self.parse_member_changes(from, message, is_closed)?;
         if self
             .channels
             .get(&name)
@@ -695,8 +709,9 @@ impl Ptpchat {
         &self,
         from: &ChatNode,
         message: &Message,
+        is_closed: bool,
     ) -> Result<Vec<(ChatNode, u64, bool)>, MessageError> {
-        let latest = self.now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS);
+        let latest = latest_stamp(is_closed, self.now);
         let stamp = |value: Option<&Value>| {
             value
                 .map_or(Some(self.now.wall.0), Value::as_u64)

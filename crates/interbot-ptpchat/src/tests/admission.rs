@@ -1,6 +1,6 @@
 //! Requests to join a closed channel, and what an admission grants.
 
-use super::net::ChatNetwork;
+use super::net::{ChatNetwork, address};
 use crate::*;
 
 const ANN: usize = 0;
@@ -79,6 +79,30 @@ fn departure_of_member_with_slow_clock_ends_its_admission() {
     assert_eq!(net.members(ANN, "tea"), [ANN]);
     join(&mut net, BOB);
     assert_eq!(net.members(ANN, "tea"), [ANN]);
+}
+
+#[test]
+fn replayed_leave_does_not_remove_a_member_whose_clock_is_days_ahead() {
+    let mut net = two_strangers();
+    net.env.set_clock_offset_ms(BOB, 3 * 24 * 3_600_000);
+    net.sent.clear();
+    leave(&mut net, BOB);
+    let recorded = core::mem::take(&mut net.sent);
+
+    net.restart(ANN);
+    join(&mut net, ANN);
+    join(&mut net, BOB);
+    net.run_and_admit(20_000);
+    assert_eq!(net.members(ANN, "tea"), [ANN, BOB]);
+
+    let (_, leave) = recorded
+        .iter()
+        .find(|(_, bytes)| bytes.windows(7).any(|window| window == b"\"LEAVE\""))
+        .unwrap();
+    net.with_node(ANN, |ann, now| {
+        ann.handle_datagram(now, address(BOB), leave);
+    });
+    assert_eq!(net.members(ANN, "tea"), [ANN, BOB]);
 }
 
 #[test]
