@@ -99,11 +99,18 @@ impl Ptpchat {
             MAX_LOCAL_IN_FLIGHT / 2
         };
         if source.is_none() && self.count_in_flight(source) >= max {
-            debug!(
-                verb = message.verb,
-                "dropping local message because the send queue is full"
-            );
-            return None;
+            debug!("dropping a local message because the send queue is full");
+            if message.verb == "MESSAGE" {
+                return None;
+            }
+
+            // The oldest control message makes way. Otherwise responses that a stranger never
+            // acknowledges would keep keys and announcements from being sent at all.
+            let oldest = self
+                .in_flight
+                .iter()
+                .position(|entry| entry.charged_to.is_none() && entry.message.verb != "MESSAGE")?;
+            self.in_flight.remove(oldest);
         }
 
         let id = message.id;

@@ -137,6 +137,29 @@ fn flood_of_join_requests_is_bounded() {
 }
 
 #[test]
+fn unroutable_responses_to_a_stranger_hold_up_no_key() {
+    let (mut net, [ann, ..], _) = closed_channel_setup();
+    net.with_node(0, |node, now| node.send_text(now, "tea", "before"))
+        .unwrap();
+    net.run(1_000);
+
+    for _ in 0..600 {
+        let data = message::Object::new();
+        let mut request = net.nodes[2].new_message("GETCERTIFICATE", Some(ann.clone()), 32, data);
+        request.from = ChatNode::parse(PEER);
+        inject(&mut net, &request.encode(ChatTransport::Udp));
+    }
+    assert_eq!(net.nodes[0].in_flight.len(), 512);
+
+    // The admission replaces Ann's key, so Bob needs the new one.
+    net.admit(0, "tea", 2);
+    net.with_node(0, |node, now| node.send_text(now, "tea", "after"))
+        .unwrap();
+    net.run(3_000);
+    assert_eq!(net.received_texts(1), ["node1: before", "node1: after"]);
+}
+
+#[test]
 fn channel_key_from_non_member_or_with_legacy_cipher_is_rejected() {
     let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
     let key = |cipher| {
