@@ -212,6 +212,36 @@ fn reply_typed_in_terminal_is_shown_below_its_post() {
 }
 
 #[test]
+#[cfg(unix)]
+fn server_starts_after_a_kill_while_it_created_a_key_or_certificate() {
+    let directory = temp_directory("first-start");
+    drop(Program::server(&directory));
+
+    let files = ["server.pem.key", "server.pem", "server.key"];
+    for created in 0..files.len() {
+        for file in &files[created..] {
+            std::fs::remove_file(directory.join(file)).unwrap();
+        }
+
+        // The limit on file sizes kills the process at its first write.
+        let killed = Command::new("sh")
+            .args(["-c", r#"ulimit -c 0; ulimit -f 0; exec "$0" "$@""#])
+            .arg(PROGRAM)
+            .args(["--serve", "127.0.0.1:0"])
+            .args(["--key", "server.key", "--ca", "server.pem"])
+            .current_dir(&directory)
+            .output();
+        assert!(!killed.unwrap().status.success());
+
+        let (_server, url) = Program::server(&directory);
+        let arguments = ["--name", "ann", "--key", "ann.key", "--server", &url];
+        let ann = Program::start(&directory, &arguments);
+        assert_eq!(ann.next()["event"], "registered");
+    }
+    std::fs::remove_dir_all(&directory).unwrap();
+}
+
+#[test]
 fn name_survives_killed_server_until_operator_frees_it() {
     let directory = temp_directory("names");
     let registers = |url: &str, key: &str| {

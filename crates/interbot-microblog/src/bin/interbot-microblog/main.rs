@@ -17,6 +17,10 @@ use clap::Parser;
 use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
 
+/// The Unix permissions of a new key, and of a new certificate.
+const SECRET_MODE: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
+
 /// A fatal error, with a message for the user.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -108,7 +112,7 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let bytes = random()?;
-            write_secret(path, &bytes)?;
+            create_file(path, &bytes, SECRET_MODE)?;
             bytes.to_vec()
         }
         bytes => bytes.map_err(|error| format!("{}: {error}", path.display()))?,
@@ -131,14 +135,20 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     })
 }
 
-/// Creates a file that, on Unix, only its owner can read, and syncs it to disk.
-fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let mut options = std::fs::File::options();
-    options.write(true).create_new(true);
+/// Creates a file, on Unix with the permissions `mode`. A crash leaves it complete or missing.
+#[cfg_attr(not(unix), allow(unused_mut, unused_variables))]
+fn create_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
+    let mut builder = tempfile::Builder::new();
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.open(path);
-    let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(mode));
+
+    let file = builder.tempfile_in(path.with_file_name("."));
+    let written = file.and_then(|mut file| {
+        file.write_all(bytes)?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        Ok(())
+    });
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)
 }
 

@@ -27,7 +27,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::names_file::NamesFile;
 use crate::net::{Clock, Socket};
-use crate::{Failure, Options, failure, random, read_key};
+use crate::{Failure, Options, PUBLIC_MODE, SECRET_MODE, create_file, failure, random, read_key};
 
 /// Maximum number of concurrent connections. A further one replaces the oldest, so that clients
 /// that never finish cannot lock others out.
@@ -250,14 +250,7 @@ async fn respond(
 fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
     let key_path = format!("{}.key", path.display());
     if !path.exists() {
-        let generated =
-            rcgen::generate_simple_self_signed(vec![host.to_string(), "localhost".to_string()])?;
-        crate::write_secret(
-            Path::new(&key_path),
-            generated.signing_key.serialize_pem().as_bytes(),
-        )?;
-        std::fs::write(path, generated.cert.pem())
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+        create_certificate(path, Path::new(&key_path), host)?;
     }
 
     let with_context =
@@ -272,6 +265,22 @@ fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
         .with_single_cert(chain.map_err(|error| with_context(&error))?, key)
         .map_err(|error| with_context(&error))?;
     Ok(Arc::new(config).into())
+}
+
+/// Creates a self-signed certificate, and its key unless an interrupted start has left one.
+fn create_certificate(path: &Path, key_path: &Path, host: &str) -> Result<(), Failure> {
+    if !key_path.exists() {
+        let pem = rcgen::KeyPair::generate()?.serialize_pem();
+        create_file(key_path, pem.as_bytes(), SECRET_MODE)?;
+    }
+
+    let with_context = |error: &dyn std::fmt::Display| format!("{}: {error}", key_path.display());
+    let pem = std::fs::read_to_string(key_path).map_err(|error| with_context(&error))?;
+    let key = rcgen::KeyPair::from_pem(&pem).map_err(|error| with_context(&error))?;
+
+    let names = [host.to_string(), "localhost".to_string()];
+    let certificate = rcgen::CertificateParams::new(names)?.self_signed(&key)?;
+    create_file(path, certificate.pem().as_bytes(), PUBLIC_MODE)
 }
 
 fn lock(server: &Shared) -> std::sync::MutexGuard<'_, Rendezvous> {
