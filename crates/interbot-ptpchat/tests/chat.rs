@@ -229,6 +229,22 @@ fn admit_takes_an_id_and_opens_one_channel() {
 }
 
 #[test]
+#[cfg(unix)]
+fn client_starts_after_a_kill_while_it_created_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    // The limit on file sizes kills the process at its first write.
+    let killed = Command::new("sh")
+        .args(["-c", r#"ulimit -c 0; ulimit -f 0; exec "$0" "$@""#])
+        .arg(env!("CARGO_BIN_EXE_interbot-ptpchat"))
+        .args(["--name", "ann", "--key", "key"])
+        .current_dir(&dir)
+        .output();
+    assert!(!killed.unwrap().status.success());
+
+    Terminal::open("ann", &dir.path().join("key"), &["--listen", "127.0.0.1:0"]);
+}
+
+#[test]
 fn dialled_address_that_does_not_respond_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

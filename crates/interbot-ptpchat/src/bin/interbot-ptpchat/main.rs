@@ -8,7 +8,7 @@ mod commands;
 mod dials;
 mod net;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -94,23 +94,11 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
     let new = Identity::from_seed(random_seed()?);
     let Some(file) = file else { return Ok(new) };
 
-    let mut options = File::options();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let identity = match options.open(file) {
-        Ok(mut out) => {
-            let written = out
-                .write_all(new.secret_text().as_bytes())
-                .and_then(|()| out.sync_all());
-            if written.is_err() {
-                // Remove a partial file, or every later start would fail.
-                let _ = fs::remove_file(file);
-            }
-            written.map(|()| new)
+    let identity = match fs::read_to_string(file) {
+        Ok(text) => Identity::from_secret_text(text.trim()).map_err(io::Error::other),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            create_secret_file(file, new.secret_text().as_bytes()).map(|()| new)
         }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read_to_string(file)
-            .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
         Err(error) => Err(error),
     };
 
@@ -121,6 +109,15 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
         ))
         .with_hint("name another file with --key, or omit it to use a temporary identity")
     })
+}
+
+/// Creates a file that, on Unix, only its owner can read. A crash leaves it complete or missing.
+fn create_secret_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
+    Ok(())
 }
 
 async fn run(args: Args) -> Result<(), Error> {
