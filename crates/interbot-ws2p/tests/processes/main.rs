@@ -212,6 +212,23 @@ fn chain(dir: &Path) -> (PathBuf, String) {
 }
 
 #[test]
+#[cfg(unix)]
+fn node_starts_after_a_kill_while_it_created_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    // The limit on file sizes kills the process at its first write.
+    let killed = Command::new("sh")
+        .args(["-c", r#"ulimit -c 0; ulimit -f 0; exec "$0" "$@""#])
+        .arg(env!("CARGO_BIN_EXE_interbot-ws2p"))
+        .args(["--currency", "g1", "--key", "key"])
+        .args(["--listen", "127.0.0.1:0"])
+        .current_dir(&dir)
+        .output();
+    assert!(!killed.unwrap().status.success());
+
+    NodeProcess::start(dir.path(), "key", &[]);
+}
+
+#[test]
 fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
