@@ -189,17 +189,18 @@ impl Microblog {
 
         followed.key = key;
         followed.was_listed = true;
-        self.outbox.push_back(BlogAction::Persist {
-            peer: name.clone(),
-            item: key_item(key),
-        });
 
+        // In this order, a crash can repeat the warning, but cannot lose it.
         if was_listed {
             self.notify(BlogEvent::KeyChanged {
                 peer: name.clone(),
                 key,
             });
         }
+        self.outbox.push_back(BlogAction::Persist {
+            peer: name.clone(),
+            item: key_item(key),
+        });
     }
 
     fn request_from_peer(&mut self, name: &BlogName, to: SocketAddr, kind: RequestKind) {

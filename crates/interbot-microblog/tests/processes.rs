@@ -278,6 +278,41 @@ fn name_survives_killed_server_until_operator_frees_it() {
     std::fs::remove_dir_all(&directory).expect("the directory exists");
 }
 
+#[test]
+fn changed_key_is_reported_again_if_the_warning_could_not_be_printed() {
+    let directory = temp_directory("warning");
+    let start = |key: &str| {
+        let (server, url) = Program::server(&directory);
+        let arguments = ["--name=bob", "--key", key, "--post", key, "--server", &url];
+        let bob = Program::start(&directory, &arguments);
+        while bob.next()["event"] != "registered" {}
+        ([server, bob], url)
+    };
+    let follower = |url| ["--name=ann", "--key=ann", "--follow=bob", "--server", url];
+
+    let (programs, url) = start("old");
+    let ann = Program::start(&directory, &follower(&url));
+    assert_eq!(ann.posts(1), [post("bob", "old")]);
+    drop((programs, ann));
+
+    std::fs::remove_file(directory.join("server.key.names")).unwrap();
+    let (programs, url) = start("new");
+    let (_, broken_pipe) = std::io::pipe().unwrap();
+    let failed = Command::new(PROGRAM)
+        .args(follower(&url))
+        .args(["--json", "--ca=server.pem"])
+        .current_dir(&directory)
+        .stdout(broken_pipe)
+        .output();
+    assert!(!failed.unwrap().status.success());
+
+    let ann = Program::start(&directory, &follower(&url));
+    let first = std::iter::repeat_with(|| ann.next()).find(|line| line["event"] != "registered");
+    assert_eq!(first.unwrap()["event"], "key_changed");
+    drop((programs, ann));
+    std::fs::remove_dir_all(&directory).expect("the directory exists");
+}
+
 /// The network namespaces created by `networks.sh`.
 struct Networks(Child);
 

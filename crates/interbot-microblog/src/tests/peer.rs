@@ -970,7 +970,10 @@ fn changed_key_of_followed_peer_is_reported_once_even_after_restart() {
             for action in serve_requests(&mut blog, 200, |_| listing_with(listed)) {
                 match action {
                     BlogAction::Persist { item, .. } => items.push(item),
-                    BlogAction::Notify(event) => events.push(event),
+                    BlogAction::Notify(event) => {
+                        assert_ne!(items.last(), Some(&key_item(listed)), "persisted too early");
+                        events.push(event);
+                    }
                     _ => {}
                 }
             }

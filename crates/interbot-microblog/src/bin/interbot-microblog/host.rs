@@ -178,7 +178,7 @@ impl Host {
     }
 
     /// Performs all pending actions of the state machine. Data to persist is written to the storage
-    /// log before events are shown.
+    /// log before events are shown, except that a changed key is shown first (MB-11).
     async fn drain_actions(&mut self) -> Result<(), Failure> {
         loop {
             let mut events = Vec::new();
@@ -196,6 +196,7 @@ impl Host {
                         });
                     }
                     BlogAction::Persist { peer, item } => self.storage.add(&peer, &item),
+                    BlogAction::Notify(event @ BlogEvent::KeyChanged { .. }) => self.show(event)?,
                     BlogAction::Notify(event) => events.push(event),
                 }
             }
