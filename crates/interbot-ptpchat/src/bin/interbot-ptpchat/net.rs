@@ -68,14 +68,7 @@ fn reusable_socket(local_addr: SocketAddr) -> io::Result<TcpSocket> {
 }
 
 async fn connect(local_addr: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
-    match reusable_socket(local_addr)?.connect(to).await {
-        // The previous connection between these ports is in TIME_WAIT. Use an ephemeral port
-        // instead.
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-            TcpStream::connect(to).await
-        }
-        result => result,
-    }
+    reusable_socket(local_addr)?.connect(to).await
 }
 
 impl Net {
@@ -199,6 +192,9 @@ impl Streams {
 
     /// Registers a new TCP stream, or drops it if a stream to that peer is already open.
     fn open(&mut self, peer: SocketAddr, stream: TcpStream) -> Option<Input> {
+        // The next stream to this peer needs the same pair of ports. A reset frees it at once,
+        // whereas an orderly close can hold it for minutes.
+        let _ = stream.set_zero_linger();
         if self.open.contains_key(&peer) {
             return None;
         }
@@ -225,13 +221,13 @@ impl Streams {
 
 /// Runs the read and write loops of a TCP stream, until either of them ends.
 async fn run_stream(
-    stream: TcpStream,
+    mut stream: TcpStream,
     peer: SocketAddr,
     id: u64,
     event_sender: Sender<StreamEvent>,
     mut messages: Receiver<Vec<u8>>,
 ) {
-    let (mut from, mut to) = stream.into_split();
+    let (mut from, mut to) = stream.split();
     let reading = async {
         let mut buffer = vec![0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -258,4 +254,35 @@ async fn run_stream(
         () = writing => {}
     }
     let _ = event_sender.send(StreamEvent::Ended(peer, id)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn listen() -> (Net, SocketAddr) {
+        let net = Net::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let address = net.local_addr().unwrap();
+        (net, address)
+    }
+
+    #[tokio::test]
+    async fn peer_is_redialled_from_the_listening_port() {
+        let (mut ann, ann_address) = listen().await;
+        let bob = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let bob_address = bob.local_addr().unwrap();
+
+        // As in an outage, Bob does not close his ends.
+        let mut streams = Vec::new();
+        for _ in 0..2 {
+            ann.connect(bob_address);
+            assert!(matches!(ann.next().await, Input::Connected(_)));
+            let (mut stream, from) = bob.accept().await.unwrap();
+            assert_eq!(from, ann_address);
+
+            ann.disconnect(bob_address);
+            assert!(stream.read_u8().await.is_err());
+            streams.push(stream);
+        }
+    }
 }
