@@ -77,6 +77,10 @@ impl Net {
     }
 
     pub(crate) async fn tcp(local_addr: SocketAddr) -> io::Result<Self> {
+        // With port reuse, a second client could listen here too, and take half of the connections.
+        // An ordinary socket finds out whether the port is free.
+        drop(TcpListener::bind(local_addr).await?);
+
         let listener = reusable_socket(local_addr)?.listen(64)?;
         let local_addr = listener.local_addr()?;
         let (event_sender, events) = channel(64);
@@ -264,6 +268,12 @@ mod tests {
         let net = Net::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = net.local_addr().unwrap();
         (net, address)
+    }
+
+    #[tokio::test]
+    async fn port_of_another_client_is_refused() {
+        let (_ann, address) = listen().await;
+        assert!(Net::tcp(address).await.is_err());
     }
 
     #[tokio::test]
