@@ -173,6 +173,10 @@ impl Node {
         self.core.machines().is_outdated()
     }
 
+    pub(crate) fn has_address_of(&self, member: &BotId) -> bool {
+        self.core.links().has_address_of(member)
+    }
+
     pub(crate) fn last_input_at(&self) -> crate::time::Instant {
         self.core.now().instant
     }

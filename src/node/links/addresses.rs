@@ -112,6 +112,12 @@ impl Links {
         }
     }
 
+    /// Returns `true` if the address book has an entry for `member`.
+    #[cfg(feature = "sim")]
+    pub(in crate::node) fn has_address_of(&self, member: &BotId) -> bool {
+        self.address_book.get(member).is_some()
+    }
+
     /// Ends a dial for whose addresses the host has no transport (N-9.4).
     pub(in crate::node) fn handle_unsupported(
         &mut self,

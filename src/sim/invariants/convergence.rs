@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Invariant, Subjects, Verdict};
 use crate::api::{self, Checkpoint, LinkState};
+use crate::identity::BotId;
 use crate::protocol::data::replica::{DataStatus, SyncState};
 use crate::protocol::membership::{Health, JoinState};
 use crate::sim::network::{BotRef, Network};
@@ -56,6 +57,22 @@ fn waits_for_owner(net: &Network, bot: usize) -> bool {
     }
 }
 
+/// Returns `true` if `bot` cannot find the other `members`, because it knows only the address of
+/// its inviter, which has departed.
+fn is_stranded(net: &Network, bot: usize, members: &[BotId]) -> bool {
+    let node = net.node(BotRef(bot));
+    let knows_member = members.iter().any(|member| node.has_address_of(member));
+    if members.len() == 1 || knows_member || node.heads().has_links() {
+        return false;
+    }
+
+    let addresses = node.roster().invitation_addresses;
+    let inviter = net
+        .bots()
+        .find(|bot| addresses.contains(&net.address(*bot)));
+    inviter.is_some_and(|inviter| !members.contains(&net.id(inviter)))
+}
+
 impl Group {
     /// Reads the state of `bots`, and keeps those that the newest of their ledgers lists and that
     /// do not wait for their owners.
@@ -73,8 +90,11 @@ impl Group {
 
         if let Some(newest) = newest(&reports) {
             let members = net.node(BotRef(newest.bot)).roster().members;
-            let is_member = |id| members.iter().any(|(member, _)| *member == id);
-            reports.retain(|report| is_member(net.id(BotRef(report.bot))));
+            let members: Vec<BotId> = members.into_iter().map(|(id, _)| id).collect();
+            reports.retain(|report| {
+                members.contains(&net.id(BotRef(report.bot)))
+                    && !is_stranded(net, report.bot, &members)
+            });
         }
         reports.retain(|report| !waits_for_owner(net, report.bot));
         Self(reports)

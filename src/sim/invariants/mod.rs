@@ -49,7 +49,8 @@ use crate::util::token_bucket::Rate;
 /// Every [`Sim`](super::Sim) and [`Network`] checks the *safety* properties all the time. A
 /// *liveness* property is part of what [`settle`](super::Sim::settle) waits for, among the running
 /// members that can reach each other, and is violated if it does not come true within 30 minutes.
-/// A bot that has left, or whose application has failed, is no member until it applies again.
+/// That excludes a bot which needs a new invitation: it has left, its application has failed, or it
+/// knows no address but that of an inviter which has departed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Invariant {

@@ -548,6 +548,25 @@ fn member_that_needs_a_new_invitation_is_awaited_only_once_it_has_one() {
 }
 
 #[test]
+fn member_whose_inviter_has_left_is_awaited_unless_it_has_lost_all_other_addresses() {
+    for loses_disk in [false, true] {
+        let result = Sim::try_run(1, async |sim| {
+            let [ann, _] = sim.community(["ann", "bob"]).await;
+            let cat = sim.admit("cat", &ann).await;
+            ann.leave().await.unwrap();
+            sim.settle().await;
+            sim.stop(&ann).await;
+            if loses_disk {
+                sim.inject(&cat, Fault::LoseDisk).await;
+            }
+            settle_without_links(&sim, &[]).await;
+        });
+        let found = result.err().map(|it| it.violation.unwrap().invariant);
+        assert_eq!(found, (!loses_disk).then_some(Recovers));
+    }
+}
+
+#[test]
 fn excess_links_are_found() {
     let names: [_; 36] = core::array::from_fn(|index| index.to_string());
     let result = Sim::try_run(1, async |sim| {
