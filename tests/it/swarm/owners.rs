@@ -123,6 +123,22 @@ async fn approve_proposals(bot: Bot) -> Result<(), Error> {
     }
 }
 
+/// Returns the members that take part: those with a link or, if none has one, the oldest.
+async fn active(members: &Members) -> Vec<Bot> {
+    let mut linked = Vec::new();
+    let mut alone = Vec::new();
+    for bot in &members.all {
+        let status = bot.status().await.unwrap();
+        match (status.is_member, status.online_members) {
+            (true, 2..) => linked.push(bot.clone()),
+            (true, _) => alone.push(bot.clone()),
+            (false, _) => {}
+        }
+    }
+    alone.truncate(1);
+    if linked.is_empty() { alone } else { linked }
+}
+
 /// Does what the bots ask of their owners after the faults. Returns `false` if the ledger has
 /// forked, or all members have lost its last blocks.
 pub(super) async fn tend(sim: &Sim, schedule: &Schedule) -> bool {
@@ -136,13 +152,10 @@ pub(super) async fn tend(sim: &Sim, schedule: &Schedule) -> bool {
     // of them did. An old backup also needs "other members [that] are up to date".
     let tip = async |bot: &Bot| bot.health().await.unwrap().checkpoint.to_string();
     let members = Members::of(sim).await;
-    let mut active = Vec::new();
+    let active = active(&members).await;
     let mut tips = BTreeSet::from([tip(&members.source).await]);
-    for bot in &members.all {
-        if bot.status().await.unwrap().is_member {
-            tips.insert(tip(bot).await);
-            active.push(bot.clone());
-        }
+    for bot in &active {
+        tips.insert(tip(bot).await);
     }
     if tips.len() > 1 || active.is_empty() {
         assert!(schedule.loses_any_state(), "the ledgers differ: {tips:?}");
@@ -152,6 +165,7 @@ pub(super) async fn tend(sim: &Sim, schedule: &Schedule) -> bool {
     let mut has_acted = false;
     for (index, bot) in sim.bots().iter().enumerate() {
         let status = bot.status().await.unwrap();
+        let is_active = active.iter().any(|other| other.id() == bot.id());
 
         // "After a restore, a sole voter decides nothing until it has met all other members, or its
         // owner runs `interbot resume`."
@@ -159,9 +173,10 @@ pub(super) async fn tend(sim: &Sim, schedule: &Schedule) -> bool {
             has_acted |= bot.resume().await.unwrap().was_restored;
         }
 
-        // An application ends if its inviter is restored or loses its vote, and after a week.
-        if !status.is_member {
-            let is_interrupted = schedule.may_lose_vote(0) || schedule.may_last_a_week();
+        // "An application can end if its inviter loses its vote or its state." If another voter
+        // departs instead of voting, it takes the whole voting period (M-18).
+        if !is_active {
+            let is_interrupted = schedule.may_lose_voter() || schedule.may_last_a_week();
             let is_excused = schedule.may_exclude(index)
                 || schedule.loses_any_state()
                 || (schedule.starts_during_vote && is_interrupted);
@@ -172,7 +187,7 @@ pub(super) async fn tend(sim: &Sim, schedule: &Schedule) -> bool {
         if status.is_member && !members.contains(bot) {
             sim.crash(bot);
         }
-        if !status.is_member && members.contains(bot) {
+        if !is_active && members.contains(bot) {
             let invitation = active[0].invite_as(InvitedRole::Rejoin).await.unwrap();
             let bot = sim.join(&name(index), invitation).await;
             bot.ready_within(2 * MINUTE).await.unwrap();

@@ -129,13 +129,14 @@ impl Schedule {
         })
     }
 
-    pub(super) fn may_lose_vote(&self, bot: u8) -> bool {
-        let may_be_demoted = self.script.steps.iter().any(|step| match step.action {
-            ScriptAction::Run(Operation::Resign) => step.bot == bot,
-            ScriptAction::Run(Operation::SetRole { member, .. }) => member == bot,
-            _ => false,
-        });
-        may_be_demoted || self.may_exclude(bot.into())
+    pub(super) fn may_lose_voter(&self) -> bool {
+        use Operation::{Leave, Remove, Resign, SetRole};
+        self.script.steps.iter().any(|step| {
+            matches!(
+                step.action,
+                ScriptAction::Run(Leave | Resign | Remove { .. } | SetRole { .. })
+            )
+        })
     }
 
     /// Returns `true` if invitations and direct messages, which last for seven days, can expire.
