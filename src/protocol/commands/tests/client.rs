@@ -388,3 +388,135 @@ fn busy_is_the_outcome_of_a_call_only_if_it_answered_every_attempt() {
         assert_eq!(drain(&mut bot), [ended(call, &[(1, outcome)])]);
     }
 }
+
+fn ready(call: CallId) -> CommandMessage {
+    CommandMessage::Ready {
+        call,
+        cookie: Cookie([1; 24]),
+    }
+}
+
+#[test]
+fn cookie_is_echoed_at_once_only_eight_times() {
+    let mut bot = bot(0);
+    let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+    for _ in 0..20 {
+        bot.handle_message(now(0), id(1), ready(call));
+    }
+    assert_eq!(calls(drain(&mut bot)).len(), 1 + 8);
+}
+
+#[test]
+fn retransmission_interval_stops_doubling_at_32_seconds() {
+    let mut bot = bot(0);
+    let mut request = request(CallTarget::One(id(1)));
+    request.timeout = Duration::from_secs(3_600);
+    bot.call(now(0), request).unwrap();
+    for step in 1..10 {
+        bot.handle_timeout(now(step * 40_000));
+    }
+    assert_eq!(calls(drain(&mut bot)).len(), 10);
+}
+
+#[test]
+fn ready_after_acceptance_is_ignored() {
+    let mut bot = bot(0);
+    let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+    bot.handle_message(now(0), id(1), status_message(call, CallStatus::Accepted));
+    drain(&mut bot);
+    bot.handle_message(now(0), id(1), ready(call));
+    assert_eq!(drain(&mut bot), []);
+}
+
+#[test]
+fn candidate_that_has_declined_is_neither_chosen_nor_awaited() {
+    let mut bot = bot_with_online(&[]);
+    let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
+    drain(&mut bot);
+    bot.handle_message(now(0), id(1), status_message(call, CallStatus::NotAllowed));
+    bot.handle_message(now(0), id(1), status_message(call, CallStatus::Accepted));
+    bot.handle_message(now(0), id(1), ready(call));
+    set_online(&mut bot, 0, &[1]);
+    assert_eq!(
+        drain(&mut bot),
+        [status_event(call, 1, CallStatus::NotAllowed)]
+    );
+
+    bot.handle_timeout(now(3_000));
+    assert!(bot.calls.is_empty());
+}
+
+#[test]
+fn candidate_that_reports_a_result_ends_the_call() {
+    let mut bot = bot(0);
+    let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
+    bot.handle_message(now(0), id(1), status_message(call, CallStatus::Interrupted));
+    assert_eq!(drain(&mut bot).pop(), Some(ended(call, &[])));
+}
+
+#[test]
+fn busy_offline_callee_is_reported_once_and_awaited() {
+    let mut bot = bot_with_online(&[]);
+    let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+    drain(&mut bot);
+    for _ in 0..2 {
+        bot.handle_message(now(0), id(1), status_message(call, CallStatus::Busy));
+    }
+    bot.handle_timeout(now(30_000));
+    assert_eq!(
+        drain(&mut bot),
+        [
+            status_event(call, 1, CallStatus::Busy),
+            ended(call, &[(1, Some(CallStatus::Busy))])
+        ]
+    );
+}
+
+#[test]
+fn short_timeout_ends_the_wait_for_an_offline_callee() {
+    let mut bot = bot_with_online(&[]);
+    let mut request = request(CallTarget::One(id(1)));
+    request.timeout = Duration::from_secs(1);
+    bot.call(now(500), request).unwrap();
+    assert_eq!(bot.wake_at(), now(1_500).instant);
+}
+
+/// K-6.4
+#[test]
+fn broadcast_is_an_attempt_that_ready_answers() {
+    for outcome in [None, Some(CallStatus::Busy)] {
+        let mut bot = bot_with_online(&[1]);
+        let call = bot.call(now(0), request(CallTarget::All)).unwrap();
+        if outcome.is_some() {
+            bot.handle_message(now(2_000), id(1), ready(call));
+        }
+        bot.handle_timeout(now(2_000));
+        bot.handle_message(now(2_000), id(1), status_message(call, CallStatus::Busy));
+        bot.handle_timeout(now(30_000));
+        assert_eq!(drain(&mut bot).pop(), Some(ended(call, &[(1, outcome)])));
+    }
+}
+
+#[test]
+fn advertised_commands_are_limited_and_kept_only_for_members() {
+    let mut bot = bot(0);
+    bot.set_members(now(0), [0, 1].map(id));
+    for member in [1, 5] {
+        bot.set_remote_commands(
+            id(member),
+            (0..300).map(|number| name(&format!("c{number}"))),
+        );
+    }
+    assert_eq!(
+        Vec::from_iter(bot.remote_commands.values().map(BTreeSet::len)),
+        [256]
+    );
+}
+
+#[test]
+fn returning_callee_is_not_called_after_the_deadline() {
+    let mut bot = bot_with_online(&[]);
+    bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+    set_online(&mut bot, 30_000, &[1]);
+    assert_eq!(calls(drain(&mut bot)).len(), 1);
+}

@@ -352,3 +352,243 @@ fn full_dedup_table_keeps_guaranteed_share_for_new_caller() {
         "{number} results exceed the total limit"
     );
 }
+
+const DAY: u64 = 86_400_000;
+
+fn call_at(ms: u64, number: u64) -> Call {
+    Call {
+        created_at: now(ms).wall,
+        ..call(number)
+    }
+}
+
+/// Returns a call of an unknown command, which is stored with a final status.
+fn denied_call_at(ms: u64, number: u64) -> Call {
+    Call {
+        name: name("sing"),
+        ..call_at(ms, number)
+    }
+}
+
+/// Drains the bot's actions, and returns the storage items that it writes.
+fn written(bot: &mut Commands) -> Vec<(Bytes, Bytes)> {
+    let item = |action| match action {
+        CommandAction::Persist { key, value, .. } => Some((key, value)),
+        _ => None,
+    };
+    drain(bot).into_iter().filter_map(item).collect()
+}
+
+/// Returns a server that has just evicted `call(1)`. The horizon is its second write.
+fn server_after_eviction() -> Commands {
+    let mut bot = server();
+    receive_call(&mut bot, now(0), 1, &call(1));
+    bot.handle_timeout(now(2 * DAY));
+    bot
+}
+
+/// K-2
+#[test]
+fn evicted_call_does_not_run_again_after_a_restart_with_an_earlier_clock() {
+    let mut items = written(&mut server_after_eviction());
+    items.push(("unrelated".into(), "item".into()));
+    let (mut bot, corrupted) = Commands::restore(id(0), [9; 32], now(0), items);
+    assert_eq!(corrupted, [""; 0]);
+
+    bot.set_members(now(0), (0..4).map(id));
+    bot.register_command(name("say"), "");
+    let expired = status_message(call(1).id, CallStatus::Expired);
+    for message in [
+        CommandMessage::Call(call(1)),
+        CommandMessage::Query(call(1).id),
+    ] {
+        bot.handle_message(now(0), id(1), message);
+        assert_eq!(drain(&mut bot), [send_to(1, expired.clone())]);
+    }
+}
+
+#[test]
+fn evicted_call_is_deleted_once_the_horizon_is_durable_unless_its_id_is_reused() {
+    for (next, deletions) in [(2, 1), (1, 0)] {
+        let mut bot = server_after_eviction();
+        let count_deletions = |bot: &mut Commands| {
+            written(bot)
+                .iter()
+                .filter(|(_, value)| value.is_empty())
+                .count()
+        };
+        bot.handle_message(
+            now(2 * DAY),
+            id(1),
+            CommandMessage::Call(call_at(2 * DAY, next)),
+        );
+        assert_eq!(count_deletions(&mut bot), 0);
+        bot.handle_persisted(now(2 * DAY), 2);
+        assert_eq!(count_deletions(&mut bot), deletions);
+    }
+}
+
+#[test]
+fn hourly_sweep_evicts_calls_a_day_after_they_expire() {
+    let mut bot = server();
+    receive_call(&mut bot, now(0), 1, &call(1));
+    for (ms, writes) in [(DAY, 0), (DAY + 3_599_999, 0), (DAY + 3_600_000, 1)] {
+        bot.handle_timeout(now(ms));
+        assert_eq!(written(&mut bot).len(), writes);
+    }
+}
+
+#[test]
+fn running_call_is_not_evicted_and_the_horizon_never_falls() {
+    let mut table = DedupTable::default();
+    for (call, status) in [
+        (call_at(5, 1), CallStatus::Expired),
+        (call_at(0, 2), CallStatus::Expired),
+        (call_at(9, 3), CallStatus::Accepted),
+    ] {
+        table.insert(id(1), call.id, dedup::DedupEntry::new(&call, status));
+    }
+    assert_eq!(
+        table.sweep(now(DAY).wall)[0].calls,
+        [call(1).id, call(2).id]
+    );
+    table.raise_horizon(id(1), now(0).wall);
+    assert_eq!(table.horizon(&id(1)), now(30_005).wall);
+}
+
+#[test]
+fn calls_of_other_members_are_evicted_only_for_the_total_limit() {
+    for (capacity, horizons) in [(4, 2), (5, 1)] {
+        let mut bot = server();
+        bot.set_limits(CommandLimits {
+            max_stored_bytes: capacity * 256,
+            max_stored_bytes_per_caller: 2 * 256,
+            ..CommandLimits::default()
+        });
+        for (from, ms) in [(1, 0), (1, 30_000), (2, 0), (2, 1)] {
+            receive_call(&mut bot, now(0), from, &denied_call_at(ms, ms));
+        }
+
+        // The first call finds nothing of its own caller to evict, but the second does.
+        for ms in [2, 30_000] {
+            bot.handle_message(now(0), id(2), CommandMessage::Call(denied_call_at(ms, ms)));
+        }
+        assert_eq!(written(&mut bot).len(), horizons + 1);
+    }
+}
+
+#[test]
+fn denial_survives_a_restart() {
+    let mut bot = server();
+    bot.handle_forbidden_call(now(0), id(1), call(1));
+    let (mut bot, _) = Commands::restore(id(0), [9; 32], now(0), written(&mut bot));
+    bot.set_members(now(0), (0..4).map(id));
+    assert_eq!(
+        statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
+        [&CallStatus::NotAllowed]
+    );
+}
+
+#[test]
+fn own_or_misaddressed_call_is_ignored() {
+    for (from, to) in [(0, None), (1, Some(id(2)))] {
+        assert_eq!(
+            receive_call(&mut server(), now(0), from, &Call { to, ..call(1) }),
+            []
+        );
+    }
+}
+
+#[test]
+fn call_with_an_absurd_date_is_refused_even_if_the_clocks_agree() {
+    let ms = UnixMillis::LATEST_PLAUSIBLE.0;
+    let call = call_at(ms, 1);
+    let now = Now {
+        wall: call.created_at,
+        ..now(0)
+    };
+    assert_eq!(
+        statuses(&receive_call(&mut server(), now, 1, &call)),
+        [&CallStatus::ClockSkew]
+    );
+}
+
+#[test]
+fn invocation_gets_the_remaining_time_and_at_most_its_timeout() {
+    for (created_at, arrives_at, deadline) in [(0, 9_000, 30_000), (60_000, 0, 30_000)] {
+        let mut bot = server();
+        receive_call(&mut bot, now(arrives_at), 1, &call_at(created_at, 1));
+        assert_eq!(bot.wake_at(), now(deadline).instant);
+    }
+}
+
+#[test]
+fn cookie_is_required_on_request_and_outside_the_fresh_period() {
+    let requesting = Call {
+        needs_cookie: true,
+        ..call(1)
+    };
+    for (ms, call) in [(0, requesting), (0, call_at(60_001, 1)), (30_000, call(1))] {
+        assert!(ready_cookie(&receive_call(&mut server(), now(ms), 1, &call)).is_some());
+    }
+}
+
+#[test]
+fn total_concurrency_limit_delays_calls_but_not_denials() {
+    let mut bot = server();
+    bot.set_limits(CommandLimits {
+        max_running: 1,
+        ..CommandLimits::default()
+    });
+    assert!(starts(&receive_call(&mut bot, now(0), 1, &call(1))));
+    assert_eq!(
+        statuses(&receive_call(&mut bot, now(0), 2, &call(1))),
+        [&CallStatus::Busy]
+    );
+
+    // A denial needs no cookie either.
+    bot.unregister_command("say");
+    assert_eq!(
+        statuses(&receive_call(&mut bot, now(0), 2, &call_at(DAY, 1))),
+        [&CallStatus::UnknownCommand]
+    );
+}
+
+#[test]
+fn call_rate_applies_to_denials_and_is_forgotten_with_its_member() {
+    let mut bot = server();
+    receive_call(&mut bot, now(0), 1, &call(0));
+    let mut limits = CommandLimits::default();
+    limits.call_rate.per_second = 1;
+    limits.call_rate.burst = 1;
+    assert_eq!(
+        limits.message_rate(),
+        CommandLimits::default().message_rate()
+    );
+    bot.set_limits(limits);
+    for (number, status) in [(1, CallStatus::UnknownCommand), (2, CallStatus::Busy)] {
+        assert_eq!(
+            statuses(&receive_call(
+                &mut bot,
+                now(0),
+                1,
+                &denied_call_at(0, number)
+            )),
+            [&status]
+        );
+    }
+
+    bot.set_members(now(0), [id(0)]);
+    assert!(bot.rate_limits.is_empty());
+}
+
+#[test]
+fn slow_write_releases_one_status_or_nothing_if_the_call_has_expired() {
+    for (durable_at, actions) in [(29_999, 2), (30_000, 0)] {
+        let mut bot = server();
+        for _ in 0..5 {
+            bot.handle_message(now(0), id(1), CommandMessage::Call(call(1)));
+        }
+        assert_eq!(drain_and_persist(&mut bot, now(durable_at)).len(), actions);
+    }
+}

@@ -196,3 +196,9 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn received_text_is_limited_to_400_bytes() {
+    let is_valid = |len| ShortText::parse(&vec![b'x'; len]).is_some();
+    assert_eq!([400, 401].map(is_valid), [true, false]);
+}
