@@ -1,5 +1,7 @@
 //! Tests of post validation, ordering and encoding, and of two linked broadcast state machines.
 
+mod buffers;
+mod checks;
 mod flooding;
 mod model;
 

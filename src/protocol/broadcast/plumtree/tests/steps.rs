@@ -295,3 +295,176 @@ fn message_flood_leaves_cache_bounded() {
         (0, 0, None)
     );
 }
+
+fn prune(version: u32) -> PlumtreeMessage {
+    PlumtreeMessage::Prune {
+        version: ModeVersion(version),
+    }
+}
+
+/// S-10
+#[test]
+fn link_that_announces_much_earlier_replaces_the_eager_one() {
+    let swap = vec![send(BOB, graft(2, &[])), send(ANN, prune(1))];
+    for (lazy_links, at, expected) in [
+        (&[BOB][..], 50, vec![]),
+        (&[BOB], 51, swap),
+        (&[], 51, vec![send(ANN, prune(1))]),
+    ] {
+        let mut plumtree = lazy(&[ANN, BOB], lazy_links);
+        plumtree.handle_message(ms(0), BOB, ihave(&[7]));
+        broadcast(&mut plumtree, at, Some(ANN), 7);
+        assert_eq!(actions(&mut plumtree), expected);
+    }
+}
+
+/// S-4
+#[test]
+fn later_mode_change_wins_and_graft_wins_a_tie() {
+    let mut plumtree = linked(&[ANN]);
+    for (message, is_eager) in [
+        (prune(2), false),
+        (graft(1, &[]), false),
+        (graft(2, &[]), true),
+        (prune(2), true),
+    ] {
+        plumtree.handle_message(ms(0), ANN, message);
+        assert_eq!(plumtree.is_eager(ANN), is_eager);
+    }
+}
+
+#[test]
+fn only_the_first_response_of_the_first_announcer_measures_the_round_trip() {
+    // A sample of 120 ms moves the estimate to 50 ms, and its deviation to 35 ms.
+    for (from, number, timeout) in [(ANN, 1, 290), (ANN, 2, 200), (BOB, 1, 200)] {
+        let mut plumtree = linked(&[ANN, BOB]);
+        plumtree.handle_message(ms(0), ANN, ihave(&[1, 2]));
+        plumtree.handle_timeout(ms(200));
+        broadcast(&mut plumtree, 320, Some(from), number);
+        plumtree.handle_timeout(ms(1_000));
+        plumtree.handle_message(ms(1_000), from, ihave(&[3]));
+        assert_eq!(plumtree.wake_at(), Some(ms(1_000 + timeout)));
+    }
+}
+
+#[test]
+fn graft_timeout_is_bounded() {
+    for (rtt, timeout) in [(1, 60), (5_000, 2_000)] {
+        let mut plumtree = Plumtree::default();
+        plumtree.handle_link_up(ms(0), ANN, Duration::from_millis(rtt));
+        plumtree.handle_message(ms(0), ANN, ihave(&[1]));
+        assert_eq!(plumtree.wake_at(), Some(ms(timeout)));
+    }
+}
+
+#[test]
+fn batches_of_grafts_are_50_ms_apart_and_get_a_second_extra_at_most() {
+    let mut plumtree = linked(&[ANN]);
+    plumtree.handle_message(ms(0), ANN, ihave(&Vec::from_iter(1..=1_100)));
+    plumtree.handle_message(ms(1), ANN, ihave(&[0]));
+    for at in [200, 249] {
+        plumtree.handle_timeout(ms(at));
+        assert_eq!(plumtree.wake_at(), Some(ms(250)));
+    }
+    plumtree.handle_timeout(ms(1_400));
+    assert_eq!(plumtree.missed(), 1_100);
+}
+
+#[test]
+fn missing_messages_of_a_closed_link_pass_to_another_announcer_or_are_abandoned() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    plumtree.handle_message(ms(0), ANN, ihave(&[1]));
+    for link in [ANN, BOB] {
+        plumtree.handle_message(ms(10), link, ihave(&[2]));
+    }
+    plumtree.handle_link_down(ms(10), ANN);
+    assert_eq!(plumtree.wake_at(), Some(ms(210)));
+    plumtree.handle_timeout(ms(210));
+    assert_eq!(actions(&mut plumtree), [send(BOB, graft(0, &[2]))]);
+
+    broadcast(&mut plumtree, 220, Some(BOB), 2);
+    assert_eq!(plumtree.peers.get_mut(1).unwrap().score.outstanding, 0);
+}
+
+#[test]
+fn new_link_inherits_nothing_from_a_closed_one() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    broadcast(&mut plumtree, 0, Some(ANN), 1);
+    for link in [ANN, BOB] {
+        plumtree.handle_message(ms(0), link, ihave(&[2]));
+    }
+    plumtree.handle_timeout(ms(200));
+    plumtree.handle_link_down(ms(200), ANN);
+    plumtree.handle_link_up(ms(200), EVE, RTT);
+    actions(&mut plumtree);
+
+    plumtree.handle_message(ms(200), EVE, graft(0, &[1]));
+    plumtree.handle_message(ms(200), EVE, ihave(&[2]));
+    plumtree.handle_timeout(ms(400));
+    assert_eq!(
+        actions(&mut plumtree),
+        [forward(EVE, 1), send(EVE, graft(0, &[2]))]
+    );
+}
+
+#[test]
+fn ihaves_are_split_and_skip_holders_and_peers_without_plumtree() {
+    let mut plumtree = lazy(&[ANN], &[ANN]);
+    for number in 0..=66 {
+        broadcast(&mut plumtree, 0, None, number);
+    }
+    plumtree.handle_message(ms(0), ANN, ihave(&[66]));
+    plumtree.handle_link_up(ms(0), BOB, RTT);
+    actions(&mut plumtree);
+    plumtree.handle_timeout(ms(50));
+    assert_eq!(
+        actions(&mut plumtree),
+        [
+            send(ANN, ihave(&Vec::from_iter(1..=64))),
+            send(ANN, ihave(&[65]))
+        ]
+    );
+}
+
+#[test]
+fn ignored_message_is_not_served_to_a_later_link() {
+    let mut plumtree = Plumtree::default();
+    plumtree.ignore(ms(0), message_id(1));
+    plumtree.handle_link_up(ms(0), ANN, RTT);
+    plumtree.handle_message(ms(0), ANN, graft(0, &[1]));
+    assert_eq!(actions(&mut plumtree), [send(ANN, ihave(&[]))]);
+}
+
+#[test]
+fn message_is_not_returned_to_a_sender_beyond_the_tracked_peers() {
+    let mut plumtree = linked(&Vec::from_iter((0..=128).map(LinkId)));
+    broadcast(&mut plumtree, 0, Some(LinkId(128)), 1);
+    assert_eq!(
+        actions(&mut plumtree),
+        Vec::from_iter((0..128).map(|link| forward(LinkId(link), 1)))
+    );
+}
+
+#[test]
+fn cache_expires_in_batches_and_keeps_the_later_copy_of_an_id() {
+    let mut plumtree = Plumtree::default();
+    for at in [0, 1] {
+        plumtree.ignore(ms(at), message_id(1));
+    }
+    for (at, is_cached) in [(180_000, true), (209_999, true), (210_000, false)] {
+        plumtree.handle_timeout(ms(at));
+        assert_eq!(plumtree.is_cached(message_id(1)), is_cached);
+    }
+}
+
+#[test]
+fn cache_limits_the_number_of_small_messages() {
+    let mut plumtree = Plumtree::default();
+    for number in 0..=16_384 {
+        plumtree.ignore(ms(0), message_id(number));
+    }
+    assert_eq!(
+        [0, 1].map(|number| plumtree.is_cached(message_id(number))),
+        [false, true]
+    );
+}
