@@ -55,12 +55,16 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
     assert_consistent(&other);
 }
 
-fn own_entries(store: &EntryStore) -> u64 {
+pub(super) fn own_entries(store: &EntryStore) -> u64 {
     store.index.total_usage(&id(1)).entries
 }
 
 /// Writes and deletes one key for each of `numbers`, which leaves a spare tombstone.
-fn add_tombstones(store: &mut EntryStore, now: UnixMillis, numbers: core::ops::Range<usize>) {
+pub(super) fn add_tombstones(
+    store: &mut EntryStore,
+    now: UnixMillis,
+    numbers: core::ops::Range<usize>,
+) {
     for key in numbers.map(|number| format!("temporary {number}")) {
         put(store, now, TOPICS, &key, "x");
         store.delete(now, TOPICS, &key).expect("key exists");
@@ -68,7 +72,7 @@ fn add_tombstones(store: &mut EntryStore, now: UnixMillis, numbers: core::ops::R
 }
 
 /// Returns a store with a quota of 16 that has 12 old values, and 16 spare tombstones.
-fn full_store() -> EntryStore {
+pub(super) fn full_store() -> EntryStore {
     let mut store = synchronised_store(1);
     set_quota(&mut store, Quota::new(16, 1 << 20));
     for key in 0..12 {

@@ -10,9 +10,9 @@ use crate::protocol::data::store::history::{
 use crate::storage::StorageItem;
 
 #[derive(Clone, Default)]
-struct Disk {
-    items: BTreeMap<Bytes, Bytes>,
-    loads: usize,
+pub(super) struct Disk {
+    pub(super) items: BTreeMap<Bytes, Bytes>,
+    pub(super) loads: usize,
 }
 
 fn is_page(key: &[u8]) -> bool {
@@ -38,7 +38,7 @@ impl Disk {
     }
 
     /// Executes all actions of the store, and returns its events.
-    fn run(&mut self, store: &mut EntryStore) -> Vec<StoreEvent> {
+    pub(super) fn run(&mut self, store: &mut EntryStore) -> Vec<StoreEvent> {
         let actions = core::iter::from_fn(|| self.step(store));
         let events = actions.filter_map(|action| match action {
             StoreAction::Notify(event) => Some(event),
@@ -48,7 +48,7 @@ impl Disk {
     }
 
     /// Starts a store as a host does, without the contents of the pages.
-    fn restart(&mut self, now: UnixMillis, policy: DataPolicy) -> EntryStore {
+    pub(super) fn restart(&mut self, now: UnixMillis, policy: DataPolicy) -> EntryStore {
         let items = self.items.clone().into_iter().map(|(key, value)| {
             let value = if is_page(&key) { "x".into() } else { value };
             (key, value)
@@ -62,7 +62,7 @@ impl Disk {
         store
     }
 
-    fn read(
+    pub(super) fn read(
         &mut self,
         store: &mut EntryStore,
         namespace: Namespace,
@@ -75,7 +75,7 @@ impl Disk {
         }
     }
 
-    fn pages(&self) -> Vec<Bytes> {
+    pub(super) fn pages(&self) -> Vec<Bytes> {
         self.items
             .keys()
             .filter(|key| is_page(key))
@@ -99,7 +99,7 @@ fn history(store: &mut EntryStore, key: &str) -> Vec<Option<String>> {
         .collect()
 }
 
-fn history_usage(store: &EntryStore) -> QuotaUsage {
+pub(super) fn history_usage(store: &EntryStore) -> QuotaUsage {
     let shelves = store.history.shelves.values();
     shelves.fold(QuotaUsage::default(), |sum, shelf| sum + shelf.usage)
 }
@@ -109,12 +109,12 @@ fn history_bytes(store: &EntryStore) -> u64 {
 }
 
 /// Lets bot 4 write `value` under the keys 0 to `keys` − 1, at the time `after(ms)`.
-fn write_keys(store: &mut EntryStore, keys: usize, ms: u64, value: &Option<Value>) {
+pub(super) fn write_keys(store: &mut EntryStore, keys: usize, ms: u64, value: &Option<Value>) {
     let entry = |key| signed_at(4, after(ms), TOPICS, &format!("{key}"), value);
     merge_at(store, after(ms), &Vec::from_iter((0..keys).map(entry)));
 }
 
-fn kilobyte(byte: u8) -> Option<Value> {
+pub(super) fn kilobyte(byte: u8) -> Option<Value> {
     Value::from_bytes(&[byte; 1_000])
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the entry store, and their shared fixtures.
 
+mod checks;
 mod clocks;
 mod counters;
 mod encoding;

@@ -1,0 +1,269 @@
+//! When garbage is collected and counters are folded, and what counts against the quota.
+
+use super::*;
+use crate::protocol::data::store::gc::STEP_ENTRIES;
+use crate::protocol::data::store::write::LocalWrite;
+
+fn has_collected(store: &EntryStore) -> bool {
+    store.index.floor(&id(1)) > EntryVersion(0)
+}
+
+/// Gives the counter `a` one shard from each of `runs` earlier runs of bot 1.
+fn add_old_shards(store: &mut EntryStore, runs: u64, total: i64) {
+    for run in 1..=runs {
+        receive(store, 1, run, KARMA, "a", shard(100 + run, total));
+    }
+}
+
+#[test]
+fn there_is_no_room_for_a_write_that_would_evict_needed_entries() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    for key in 0..8 {
+        receive(&mut store, 1, 0, NOTES, &format!("{key}"), some_inline("x"));
+    }
+    for (key, fits) in [("0", true), ("8", false)] {
+        let signed = signed_at(1, T0, NOTES, key, &some_inline("x"));
+        assert_eq!(store.make_room(T0, &LocalWrite::renewal(&signed)), fits);
+    }
+}
+
+/// The tombstone passes the quota, because it frees the shard. But it needs a tree key of its own.
+#[test]
+fn deleting_a_counter_fails_if_the_tree_is_full_of_needed_entries() {
+    let size = signed_at(1, T0, KARMA, "0", &shard(7, 1)).size();
+    for (quota, error) in [
+        (SMALL_QUOTA, WriteError::EntryQuotaExceeded(4)),
+        (
+            Quota::new(100, 4 * size),
+            WriteError::ByteQuotaExceeded(4 * size),
+        ),
+    ] {
+        let mut store = store(1);
+        for key in 0..8 {
+            store.increment(T0, KARMA, &format!("{key}"), 1).unwrap();
+        }
+        set_quota(&mut store, quota);
+        assert_eq!(store.delete(T0, KARMA, "7"), Err(error));
+        assert_eq!(store.scan_counters(KARMA, "", None).count(), 8);
+    }
+}
+
+#[test]
+fn write_into_the_reserve_collects_only_if_it_grows() {
+    let mut store = full_store();
+    set_quota(&mut store, Quota::new(15, 1 << 20));
+    for (value, collects) in [("y", false), ("longer", true)] {
+        put(&mut store, T0, TOPICS, "0", value);
+        assert_eq!(has_collected(&store), collects);
+    }
+}
+
+#[test]
+fn bot_that_may_not_know_all_its_entries_does_not_collect() {
+    let doubts: [fn(&mut EntryStore); 2] = [
+        |store| store.queue_reinstatement(ChangeCause::Repair),
+        // It only seemed to be the sole member.
+        |store| {
+            let quota = store.policy.quota;
+            store.set_policy(
+                T0,
+                DataPolicy {
+                    quota,
+                    ..policy(&[1])
+                },
+            );
+            store.set_policy(
+                T0,
+                DataPolicy {
+                    quota,
+                    ..everyone()
+                },
+            );
+        },
+    ];
+    for doubt in doubts {
+        let mut store = full_store();
+        doubt(&mut store);
+        put(&mut store, T0, TOPICS, "new", "x");
+        run_for_days(&mut store, 31, T0);
+        assert!(!has_collected(&store));
+    }
+}
+
+#[test]
+fn routine_waits_for_the_next_day_and_for_future_entries() {
+    let mut store = synchronised_store(1);
+    add_old_shards(&mut store, 3, 1);
+    put(&mut store, after(HOUR), NOTES, "a", "x");
+    drain(&mut store);
+    for (days, now, bases) in [(0, after(HOUR), 0), (1, T0, 0), (0, after(HOUR), 1)] {
+        run_for_days(&mut store, days, now);
+        assert_eq!(announced(&mut store).len(), bases);
+    }
+}
+
+#[test]
+fn routine_renews_values_only_for_enough_garbage() {
+    // A tombstone takes about 140 bytes.
+    for (kilobytes, tombstones, collects) in
+        [(0, 1, true), (1, 20, false), (8, 35, true), (10, 35, false)]
+    {
+        let mut store = synchronised_store(1);
+        for key in 0..kilobytes {
+            store
+                .write(
+                    T0,
+                    NOTES,
+                    &format!("{key}"),
+                    inline(&"x".repeat(1_000)),
+                    None,
+                )
+                .unwrap();
+        }
+        add_tombstones(&mut store, T0, 0..tombstones);
+        run_for_days(&mut store, 100, T0);
+        assert_eq!(has_collected(&store), collects, "{kilobytes} kB");
+    }
+}
+
+#[test]
+fn routine_moves_the_floor_into_the_future_only_if_it_is_there_already() {
+    for (floor, kept) in [(date(0), 1), (date(HOUR), 0)] {
+        let mut store = synchronised_store(1);
+        let versions = [date(DAY), date(0)];
+        let marker = renewed(
+            1,
+            versions,
+            None,
+            (Namespace::GC, MARKER_KEY),
+            &marker_value(floor),
+        );
+        let tombstone = renewed(1, versions, None, (NOTES, "a"), &None);
+        merge_at(&mut store, T0, &[marker, tombstone]);
+        run_for_days(&mut store, 31, T0);
+        assert_eq!(own_entries(&store), kept);
+    }
+}
+
+#[test]
+fn long_collection_pauses_between_steps_and_ends_with_the_right_to_write() {
+    let mut store = synchronised_store(1);
+    for ms in 0..=STEP_ENTRIES as u64 {
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), None);
+    }
+    // A marker that voids more than one step counts as early without being examined.
+    assert!(store.is_early_marker(T0, &floor_at(1, after(MINUTE), date(MINUTE - 1))));
+
+    store.add_running_time(Duration::from_millis(31 * DAY));
+    for _ in 0..2 {
+        store.handle_timeout(T0);
+    }
+    assert_eq!(
+        store.next_collection_step(),
+        Some(Duration::from_millis(250))
+    );
+    store.queue_reinstatement(ChangeCause::Repair);
+    assert_eq!(store.next_collection_step(), None);
+
+    let former_members = [(id(1), None)].into();
+    store.set_policy(
+        T0,
+        DataPolicy {
+            former_members,
+            ..policy(&[2])
+        },
+    );
+    disk_of(&mut store);
+    store.add_running_time(Duration::from_secs(1));
+    store.handle_timeout(T0);
+    assert_eq!(
+        (own_entries(&store), store.next_collection_step()),
+        (1, None)
+    );
+}
+
+#[test]
+fn marker_is_early_only_if_it_is_admissible_and_voids_a_needed_entry() {
+    let mut store = store(1);
+    receive(&mut store, 2, 1, TOPICS, "a", None);
+    let marker = floor_at(2, after(2), date(1));
+    assert!(!store.is_early_marker(T0, &marker));
+
+    receive(&mut store, 3, 0, TOPICS, "a", some_inline("x"));
+    assert!(store.is_early_marker(T0, &marker));
+    assert!(!store.is_early_marker(T0, &floor_at(2, after(DAY), date(1))));
+    let lookalike = signed_at(2, after(2), NOTES, MARKER_KEY, &marker_value(date(1)));
+    assert!(!store.is_early_marker(T0, &lookalike));
+}
+
+#[test]
+fn marker_needs_its_key_no_expiry_and_a_floor_below_its_version() {
+    for (key, expiry, floor) in [
+        ("other", None, 0),
+        (MARKER_KEY, Some(after(DAY)), 0),
+        (MARKER_KEY, None, 1),
+    ] {
+        let marker = signed_with_expiry(
+            2,
+            date(1),
+            expiry,
+            Namespace::GC,
+            key,
+            &marker_value(date(floor)),
+        );
+        assert_eq!(
+            store(1).merge(T0, &marker),
+            MergeOutcome::Rejected(RejectReason::InvalidMarker)
+        );
+    }
+}
+
+#[test]
+fn counter_is_folded_only_if_that_is_useful_and_safe() {
+    let past = UnixMillis(T0.0 - HOUR);
+    for (runs, total, now, is_deleted, bases) in [
+        (3, 1, T0, false, 1),
+        (2, 1, T0, false, 0),
+        (3, i64::MAX, T0, false, 0),
+        (3, 1, past, false, 0),
+        (4, 1, T0, true, 0),
+    ] {
+        let mut store = store(1);
+        add_old_shards(&mut store, runs, total);
+        store.increment(after(9), KARMA, "a", -1).unwrap();
+        if is_deleted {
+            // This hides only the first shard.
+            receive(&mut store, 2, 2, KARMA, "a", None);
+        }
+        drain(&mut store);
+        for bases in [bases, 0] {
+            assert!(!store.fold_counters(now));
+            assert_eq!(announced(&mut store).len(), bases);
+        }
+    }
+}
+
+#[test]
+fn deletion_counts_for_a_value_that_arrives_later_only_at_a_restored_bot() {
+    for is_restored in [false, true] {
+        let mut store = store(1);
+        store.is_restored = is_restored;
+        receive(&mut store, 1, 1, TOPICS, "a", None);
+        receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+        assert_eq!(store.counted_usage().entries, u64::from(is_restored));
+        assert_eq!(store.held_usage().count(), usize::from(is_restored));
+    }
+}
+
+#[test]
+fn bot_at_its_quota_can_neither_reuse_a_spare_entry_nor_hide_a_value() {
+    let mut store = store(1);
+    put(&mut store, T0, NOTES, "a", "x");
+    put(&mut store, T0, TOPICS, "a", "x");
+    receive(&mut store, 2, 1, TOPICS, "a", some_inline("y"));
+    set_quota(&mut store, Quota::new(1, 1 << 20));
+    let error = Err(WriteError::EntryQuotaExceeded(1));
+    assert_eq!(store.write(T0, TOPICS, "a", inline("z"), None), error);
+    assert_eq!(store.delete(T0, TOPICS, "a"), error);
+}

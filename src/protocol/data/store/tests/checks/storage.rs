@@ -1,0 +1,292 @@
+//! What the store writes, deletes and loads.
+
+use super::*;
+use crate::protocol::data::store::history::MAX_TAIL_ENTRIES;
+use crate::protocol::data::store::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, row_key};
+use crate::storage::DATA_RESTORED_KEY;
+
+/// Returns a store whose history has one page, with versions of bot 4's keys 0 to 7.
+fn paged() -> (EntryStore, Disk) {
+    let mut store = store(1);
+    for ms in 0..MAX_TAIL_ENTRIES as u64 / 8 + 2 {
+        write_keys(&mut store, 8, ms, &kilobyte(0));
+    }
+    let disk = disk_of(&mut store);
+    assert_eq!(disk.pages().len(), 1);
+    (store, disk)
+}
+
+fn past(namespace: Namespace, prefix: &str, ms: u64) -> PastQuery {
+    PastQuery {
+        namespace,
+        prefix: prefix.into(),
+        at: after(ms),
+        after: None,
+        limit: 1,
+    }
+}
+
+#[test]
+fn page_is_loaded_only_for_its_keys_its_author_and_its_times() {
+    let (mut store, mut disk) = paged();
+    assert!(disk.items[&disk.pages()[0]].len() < 32 * 1024);
+    store.read_history(7, TOPICS, None, "other");
+    store.read_history(7, TOPICS, Some(id(2)), "0");
+    store.read_past(7, past(TOPICS, "", MINUTE));
+    disk.run(&mut store);
+    assert_eq!(disk.loads, 0);
+
+    for key in 0..8 {
+        store.read_history(7, TOPICS, None, &format!("{key}"));
+    }
+    store.handle_loaded(&"unrelated".into(), None);
+    assert_eq!((disk.run(&mut store).len(), disk.loads), (8, 8));
+}
+
+#[test]
+fn page_that_expires_while_it_is_loaded_is_not_damaged() {
+    let (mut store, mut disk) = paged();
+    store.read_history(7, TOPICS, None, "0");
+    store.handle_timeout(after(31 * DAY));
+    store.handle_loaded(&disk.pages()[0], None);
+    assert!(matches!(
+        disk.run(&mut store)[..],
+        [StoreEvent::History { .. }]
+    ));
+    assert!(disk.pages().is_empty() && store.history.shelves.is_empty());
+}
+
+#[test]
+fn pages_are_searched_only_if_the_policy_admits_other_entries() {
+    let (mut store, mut disk) = paged();
+    disk.restart(T0, everyone());
+    let changes: [fn(&mut DataPolicy); 5] = [
+        |policy| policy.voters.clear(),
+        |policy| policy.quota.max_bytes += 1,
+        |policy| policy.members.extend([id(5)]),
+        |policy| policy.readers.extend([(id(5), RemovalCutoff::VoidsAll)]),
+        |policy| policy.former_members.extend([(id(6), None)]),
+    ];
+    let mut policy = everyone();
+    for (loads, change) in changes.into_iter().enumerate() {
+        change(&mut policy);
+        store.set_policy(T0, policy.clone());
+        disk.run(&mut store);
+        assert_eq!(disk.loads, loads);
+    }
+}
+
+#[test]
+fn searches_are_merged_and_recorded_only_when_all_are_complete() {
+    let (mut store, mut disk) = paged();
+    for entries in 100..104 {
+        set_quota(&mut store, Quota::new(entries, 1 << 20));
+    }
+    // The record is deleted, stays so after the first search, and is written after the second.
+    assert_eq!(writes_to(&mut store, CHECKED_POLICY_KEY), 1);
+    let page = disk.pages().remove(0);
+    let value = disk.items.remove(&page);
+    for writes in [0, 1] {
+        store.handle_loaded(&page, value.as_ref());
+        assert_eq!(writes_to(&mut store, CHECKED_POLICY_KEY), writes);
+    }
+}
+
+#[test]
+fn entry_that_was_set_aside_returns_at_the_first_start_after_its_date() {
+    let (mut store, mut disk) = paged();
+    receive(&mut store, 2, DAY, NOTES, "a", None);
+    store.redate(T0);
+    store.persist_checked_policy();
+    disk.run(&mut store);
+    assert_eq!(disk.restart(T0, everyone()).len(), 8);
+    assert_eq!(disk.restart(after(DAY), everyone()).len(), 9);
+}
+
+#[test]
+fn history_is_not_pruned_while_the_clock_or_the_policy_is_unknown() {
+    for (doubts_clock, policy) in [(true, everyone()), (false, DataPolicy::default())] {
+        let mut store = store(1);
+        for ms in [0, 1] {
+            write_keys(&mut store, 1, ms, &None);
+        }
+        store.doubts_clock = doubts_clock;
+        store.set_policy(T0, policy);
+        store.handle_timeout(after(31 * DAY));
+        assert_eq!((store.len(), history_usage(&store).entries), (1, 1));
+        assert_eq!(store.wake_at(), None);
+    }
+}
+
+#[test]
+fn history_is_pruned_from_its_oldest_entry_except_for_voided_ones() {
+    let mut store = store(1);
+    write_keys(&mut store, 1, 0, &None);
+    store.set_policy(T0, policy(&[1]));
+    for day in 0..3 {
+        put(&mut store, after(day * DAY), NOTES, "a", "x");
+    }
+    for (day, kept) in [(31, 2), (32, 1)] {
+        assert_eq!(store.wake_at(), Some(after(day * DAY)));
+        store.handle_timeout(after(day * DAY));
+        assert_eq!(history_usage(&store).entries, kept);
+    }
+}
+
+#[test]
+fn history_of_a_key_is_limited_over_all_shelves() {
+    let mut store = store(1);
+    for ms in (0..40).chain((1..40).map(|minutes| minutes * MINUTE)) {
+        write_keys(&mut store, 1, ms, &None);
+    }
+    assert_eq!(Disk::default().read(&mut store, TOPICS, "0").len(), 1 + 64);
+    assert_eq!(Disk::default().read(&mut store, NOTES, "0"), []);
+}
+
+#[test]
+fn page_of_the_past_has_only_its_namespace_and_prefix_and_one_further_key() {
+    let mut store = store(1);
+    for (namespace, key) in [
+        (NOTES, "b0"),
+        (TOPICS, "a"),
+        (TOPICS, "b1"),
+        (TOPICS, "b2"),
+        (TOPICS, "b3"),
+    ] {
+        put(&mut store, T0, namespace, key, "x");
+        store.delete(after(1), namespace, key).unwrap();
+    }
+    for (after, expected) in [(None, ["b1", "b2"]), (Some("b1".into()), ["b2", "b3"])] {
+        store.read_past(
+            7,
+            PastQuery {
+                after,
+                ..past(TOPICS, "b", 0)
+            },
+        );
+        let Some(StoreEvent::Past { keys, .. }) = events(&mut store).pop() else {
+            panic!("expected a page");
+        };
+        assert_eq!(
+            Vec::from_iter(keys.iter().map(|past| past.key.as_str())),
+            expected
+        );
+        assert!(keys.iter().all(|past| past.total.is_none()));
+    }
+}
+
+#[test]
+fn renewal_keeps_its_time_of_arrival_and_has_no_history() {
+    let mut store = store(1);
+    receive(&mut store, 2, 0, NOTES, "a", None);
+    let renewal = renewed(2, [date(DAY), date(0)], None, (NOTES, "a"), &None);
+    let key = store.tree_entry(&renewal).key;
+    merge_at(&mut store, after(DAY), &[renewal]);
+    assert_eq!(store.index.find_stored(&key).unwrap().received_at, T0);
+    assert_eq!(history_usage(&store).entries, 0);
+}
+
+#[test]
+fn start_deletes_orphaned_pages_and_items_with_impossible_rows() {
+    for (row, reported) in [(7, 0), (1 << 63, 1)] {
+        let items = [
+            (row_key(PAGE_PREFIX, row), Bytes::from("x")),
+            (row_key(PAGE_PREFIX, 8), Bytes::new()),
+        ];
+        let (mut store, corrupted) = EntryStore::restore(
+            Arc::new(InsecureCrypto),
+            identity(1),
+            community(),
+            T0,
+            items,
+        );
+        assert_eq!(corrupted.len(), reported);
+        assert_eq!(writes_to(&mut store, PAGE_PREFIX), 1);
+    }
+}
+
+#[test]
+fn start_silently_removes_the_entries_below_a_stored_floor() {
+    let mut store = store(1);
+    receive(&mut store, 2, 0, NOTES, "a", some_inline("x"));
+    let mut disk = disk_of(&mut store);
+    merge_at(&mut store, T0, &[floor_at(2, after(1), date(0))]);
+    // The deletion of the entry is lost.
+    disk.items.extend(disk_of(&mut store).items);
+
+    let restarted = disk.restart(T0, DataPolicy::default());
+    assert_eq!(stored_entries(&restarted), stored_entries(&store));
+    assert_consistent(&restarted);
+}
+
+#[test]
+fn mark_of_a_restore_is_deleted_once_the_store_is_synchronised() {
+    let mut disk = Disk::default();
+    disk.items.insert(DATA_RESTORED_KEY.into(), "x".into());
+    let mut store = disk.restart(T0, everyone());
+    assert!(store.is_restored());
+    for writes in [1, 0] {
+        store.set_synchronised();
+        assert_eq!(writes_to(&mut store, "data/"), writes);
+    }
+}
+
+#[test]
+fn running_time_is_stored_hourly_if_there_are_spare_entries() {
+    let mut store = store(1);
+    run_for_days(&mut store, 1, T0);
+    assert_eq!(drain(&mut store), []);
+
+    add_tombstones(&mut store, T0, 0..1);
+    let mut store = disk_of(&mut store).restart(T0, everyone());
+    for (ms, writes) in [(HOUR - 1, 0), (1, 1), (1, 0)] {
+        store.add_running_time(Duration::from_millis(ms));
+        store.handle_timeout(T0);
+        assert_eq!(writes_to(&mut store, "data/note/time"), writes);
+    }
+}
+
+#[test]
+fn note_is_written_only_if_it_changes_and_deleted_with_its_write() {
+    let mut store = store(1);
+    for (author, ms, value, writes) in [
+        (1, 0, some_inline("x"), 0),
+        (2, 5, some_inline("y"), 1),
+        (2, 6, some_inline("z"), 0),
+        (2, 7, None, 1),
+        (1, 1, None, 2),
+        (1, 9, some_inline("x"), 1),
+    ] {
+        receive(&mut store, author, ms, TOPICS, "a", value);
+        assert_eq!(writes_to(&mut store, "data/note/"), writes, "at {ms} ms");
+    }
+}
+
+#[test]
+fn blob_is_released_with_its_last_reference_unless_it_gets_another() {
+    let mut refs = BlobRefs::default();
+    let hash = ValueHash([1; 32]);
+    refs.set(b"a", [hash]);
+    refs.set(b"a", None);
+    refs.set(b"b", [hash]);
+    refs.set(b"c", [hash]);
+    for (key, released) in [(b"b", None), (b"c", Some(hash))] {
+        refs.set(key, None);
+        assert_eq!(refs.pop_released(), released);
+    }
+}
+
+#[test]
+fn lost_blobs_leave_the_tree_and_the_history_and_uncover_an_earlier_value() {
+    let mut store = store(1);
+    let values = [1, 2, 3].map(|byte| Value::from_bytes(&[byte; 2_000]).unwrap());
+    for (ms, value) in (0..).zip(&values) {
+        write_keys(&mut store, 1, ms, &Some(value.clone()));
+    }
+    let mut store = disk_of(&mut store).restart(T0, everyone());
+    assert_eq!(store.blob_refs.iter().count(), 3);
+
+    store.discard_blobs(|hash| *hash != values[0].hash());
+    assert_eq!(store.get(T0, TOPICS, None, "0").unwrap().value, values[0]);
+    assert_eq!(store.blob_refs.iter().count(), 1);
+}
