@@ -2,6 +2,7 @@
 
 mod blobs;
 mod byzantine;
+mod checks;
 mod cold_sync;
 mod convergence;
 mod messages;

@@ -1,0 +1,739 @@
+//! How one replica connects its parts. The tests play the neighbours and the storage.
+
+use super::*;
+use crate::protocol::data::RemovalCutoff;
+use crate::protocol::data::replica::query_routing::is_sampled;
+use crate::protocol::data::store::MergeOutcome;
+use crate::protocol::data::sync::{self, SyncReply};
+use crate::wire::Codec;
+
+const DROPPED: Result<(), DataMessageError> = Err(DataMessageError::Dropped);
+const MALFORMED: Result<(), DataMessageError> = Err(DataMessageError::Malformed);
+
+fn policy(members: u8) -> DataPolicy {
+    DataPolicy::fixed((0..members).map(id), Quota::default())
+}
+
+/// Returns the store of a neighbour whose clock is an hour ahead.
+pub(super) fn store_with(entries: &[SignedEntry]) -> EntryStore {
+    let mut store = EntryStore::new(Arc::new(InsecureCrypto), Identity::numbered(1), community());
+    store.set_policy(now(0).wall, policy(10));
+    for signed in entries {
+        assert_eq!(store.merge(now(HOUR).wall, signed), MergeOutcome::New);
+    }
+    store
+}
+
+fn upload(signed: &SignedEntry) -> DataMessage {
+    DataMessage::SyncRequest([&[2][..], signed.bytes()].concat().into())
+}
+
+/// Returns the request with which an empty replica compares the whole trees.
+fn comparison() -> DataMessage {
+    let (_, mut requests) = SyncSession::start(at(0), ANN, id(0), None, &mut store_with(&[]));
+    DataMessage::SyncRequest(requests.remove(0))
+}
+
+/// Returns a GC marker of member 3, which is signed at `ms` and voids its entries up to `floor_ms`.
+fn marker(ms: u64, floor_ms: u64) -> SignedEntry {
+    entry_in(Namespace::GC, 3, ms, "marker", &date(floor_ms).encoded())
+}
+
+/// Returns an entry of member 3.
+fn note(key: &str) -> SignedEntry {
+    entry(3, 1, key, b"")
+}
+
+fn forged(signed: &SignedEntry) -> SignedEntry {
+    let mut bytes = signed.bytes().to_vec();
+    *bytes.last_mut().unwrap() ^= 1;
+    SignedEntry::decode(bytes.into()).unwrap()
+}
+
+struct Bot {
+    replica: Replica,
+    now: Now,
+}
+
+impl Bot {
+    fn restore(members: u8, items: Vec<(Bytes, Bytes)>) -> Self {
+        let now = now(0);
+        let (mut replica, _) = Replica::restore(
+            Arc::new(InsecureCrypto),
+            Identity::numbered(0),
+            community(),
+            [0; 32],
+            now,
+            items,
+        );
+        replica.set_policy(now, policy(members));
+        Self { replica, now }
+    }
+
+    /// Returns one of four members. Its neighbours Ann and Bob have not announced their roots.
+    fn linked() -> Self {
+        let mut bot = Self::restore(4, Vec::new());
+        bot.replica.handle_link_up(bot.now, ANN, id(1));
+        bot.replica.handle_link_up(bot.now, BOB, id(2));
+        bot.discard_output();
+        bot
+    }
+
+    /// Returns a bot whose root Ann and Bob have confirmed. Its clock shows 5 seconds.
+    fn synchronised() -> Self {
+        let mut bot = Self::linked();
+        let status = DataMessage::Status(bot.summary());
+        for link in [ANN, BOB] {
+            bot.receive(link, status.clone()).unwrap();
+        }
+        bot.wait_until(5_000);
+        assert!(bot.is_synchronised());
+        bot.discard_output();
+        bot
+    }
+
+    fn summary(&mut self) -> RootSummary {
+        RootSummary {
+            as_of: EntryVersion::at(self.now.wall),
+            root: Some(self.replica.store.root()),
+            entries: 0,
+            ..SUMMARY
+        }
+    }
+
+    fn is_synchronised(&self) -> bool {
+        matches!(self.replica.state(), SyncState::Synchronised { .. })
+    }
+
+    fn session_link(&self) -> Option<LinkId> {
+        self.replica.session.as_ref().map(SyncSession::link)
+    }
+
+    fn has(&self, signed: &SignedEntry) -> bool {
+        let store = self.replica.store();
+        store.signed_entry(&store.tree_entry(signed).key).as_ref() == Some(signed)
+    }
+
+    fn wait_until(&mut self, ms: u64) {
+        self.now = now(ms);
+        self.replica.handle_timeout(self.now);
+    }
+
+    fn receive(&mut self, link: LinkId, message: DataMessage) -> Result<(), DataMessageError> {
+        self.replica.handle_message(self.now, link, message)
+    }
+
+    fn actions(&mut self) -> Vec<DataAction> {
+        from_fn(|| self.replica.poll()).collect()
+    }
+
+    fn sent(&mut self, link: LinkId) -> Vec<DataMessage> {
+        from_fn(|| self.replica.next_message(self.now.instant, link)).collect()
+    }
+
+    fn discard_output(&mut self) {
+        self.sent(ANN);
+        self.sent(BOB);
+        self.actions();
+    }
+
+    fn overload_storage(&mut self) {
+        self.replica.out.persist("other".into(), zeros(16 << 20));
+    }
+
+    fn complete_writes(&mut self) {
+        let write = self.replica.out.writes().last();
+        self.replica.handle_persisted(self.now, write);
+    }
+
+    /// Makes so many of Ann's entries wait for their blobs.
+    fn await_blobs(&mut self, count: u32) {
+        let signed = note("waiting");
+        let blob = blob_of_zeros(9_000);
+        for number in 0..count {
+            let hash = EntryHash(numbered_blob(number, 0).hash.0);
+            self.replica
+                .fetchers
+                .want(ANN, hash, &signed, blob, EntryOrigin::Push);
+        }
+    }
+
+    /// Starts a session with Ann, who has `entries`, and responds to its requests. Returns the other
+    /// messages to Ann.
+    fn fetch(&mut self, entries: &[SignedEntry]) -> Vec<DataMessage> {
+        let mut store = store_with(entries);
+        let mut others = Vec::new();
+        self.replica.start_session(ANN);
+        while let Some(message) = self.replica.next_message(self.now.instant, ANN) {
+            let DataMessage::SyncRequest(request) = message else {
+                others.push(message);
+                continue;
+            };
+            if let Ok(SyncReply::Send(response)) = sync::respond(&mut store, &request) {
+                self.receive(ANN, DataMessage::SyncResponse(response))
+                    .unwrap();
+            }
+        }
+        others
+    }
+}
+
+// ---- Pushes ----
+
+#[test]
+fn push_above_the_authors_rate_is_dropped_and_pulled() {
+    let mut bot = Bot::synchronised();
+    let author = id(3);
+    for _ in 0..50_000 {
+        bot.replica
+            .push_limits
+            .charge_author(bot.now.instant, author);
+    }
+    assert_eq!(bot.receive(ANN, push_of(&note("a"))), Ok(()));
+    assert_eq!(bot.receive(ANN, push_of(&note("b"))), DROPPED);
+    assert_eq!(bot.session_link(), Some(ANN));
+
+    // The limit of a removed member is forgotten.
+    bot.replica.set_policy(bot.now, policy(3));
+    assert!(
+        bot.replica
+            .push_limits
+            .is_within_author_rate(bot.now.instant, author)
+    );
+}
+
+#[test]
+fn early_markers_use_up_the_work_limit_and_a_push_above_it_is_pulled() {
+    let mut bot = Bot::synchronised();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    let early = push_of(&marker(2, 1));
+    // Each costs 33 of the 20,000 tokens.
+    for _ in 0..607 {
+        assert_eq!(bot.receive(ANN, early.clone()), DROPPED);
+    }
+    assert_eq!(bot.receive(ANN, mute(3, true)), DROPPED);
+    assert_eq!(bot.session_link(), None);
+
+    assert_eq!(bot.receive(ANN, push_of(&note("b"))), DROPPED);
+    assert_eq!(bot.session_link(), Some(ANN));
+}
+
+#[test]
+fn push_of_a_stranger_is_dropped_before_any_limit_applies() {
+    let mut bot = Bot::synchronised();
+    bot.overload_storage();
+    for (author, pulled) in [(9, None), (3, Some(ANN))] {
+        assert_eq!(
+            bot.receive(ANN, push_of(&entry(author, 0, "a", b""))),
+            DROPPED
+        );
+        assert_eq!(bot.session_link(), pulled);
+    }
+}
+
+#[test]
+fn only_a_new_entry_from_a_session_is_flushed_at_once() {
+    let mut bot = Bot::restore(4, Vec::new());
+    assert_eq!(
+        bot.actions(),
+        [DataAction::Flush],
+        "so are the repairs of a start"
+    );
+
+    let mut bot = Bot::linked();
+    for (message, is_flushed) in [
+        (push_of(&note("a")), false),
+        (upload(&note("b")), true),
+        (upload(&note("b")), false),
+    ] {
+        bot.receive(ANN, message).unwrap();
+        assert_eq!(bot.actions().contains(&DataAction::Flush), is_flushed);
+    }
+    assert_eq!(bot.sent(BOB), [push_of(&note("a")), push_of(&note("b"))]);
+    assert_eq!(
+        (bot.replica.synced_entries(), bot.replica.report.added),
+        (1, 1)
+    );
+}
+
+#[test]
+fn own_blob_is_written_before_its_entry_and_pushed_with_it_once_durable() {
+    let mut bot = Bot::linked();
+    let blob = zeros(2_000);
+    bot.replica
+        .put(bot.now, NOTES, "a", blob.clone(), None)
+        .unwrap();
+    assert!(
+        matches!(&bot.actions()[..], [DataAction::Persist { value, .. }, .., DataAction::Flush] if *value == blob)
+    );
+    assert_eq!(bot.sent(ANN), []);
+    assert_eq!(bot.replica.pending_blobs(), 0, "no neighbour replicates");
+
+    bot.complete_writes();
+    assert!(matches!(&bot.sent(ANN)[..], [DataMessage::Entry { value, .. }] if *value == blob));
+}
+
+#[test]
+fn entries_above_the_push_rates_are_announced_as_a_backlog() {
+    for is_own in [true, false] {
+        let mut bot = Bot::synchronised();
+        let limits = &mut bot.replica.push_limits;
+        assert_limit(2_048, || limits.try_charge_own(at(5_000)));
+        assert_limit(64, || limits.try_charge_synced(at(5_000)));
+        if is_own {
+            bot.replica
+                .put(bot.now, NOTES, "a", zeros(1), None)
+                .unwrap();
+        } else {
+            bot.receive(ANN, upload(&note("a"))).unwrap();
+        }
+        bot.complete_writes();
+        bot.wait_until(5_200);
+
+        let root = bot.summary().root;
+        assert!(matches!(bot.sent(BOB)[..], [DataMessage::Backlog(sent)] if sent.root == root));
+    }
+}
+
+#[test]
+fn neighbour_that_falls_behind_the_push_queue_gets_a_backlog() {
+    let mut bot = Bot::linked();
+    let signed = note("a");
+    for _ in 0..4_097 {
+        bot.replica.queues.forward(signed.clone(), None, ANN);
+    }
+    assert!(matches!(bot.sent(BOB).pop(), Some(DataMessage::Backlog(_))));
+}
+
+#[test]
+fn duplicate_mutes_a_link_until_the_source_closes_or_misses_an_entry() {
+    for is_closed in [true, false] {
+        let mut bot = Bot::linked();
+        bot.receive(ANN, push_of(&note("a"))).unwrap();
+        bot.discard_output();
+        bot.receive(BOB, push_of(&entry(3, 0, "a", b""))).unwrap();
+        assert_eq!(bot.sent(BOB), [], "an older version is no duplicate");
+
+        bot.receive(BOB, push_of(&note("a"))).unwrap();
+        bot.receive(BOB, upload(&note("a"))).unwrap();
+        assert_eq!(bot.sent(BOB), [mute(3, true)]);
+
+        if is_closed {
+            bot.replica.handle_link_down(bot.now, ANN);
+        } else {
+            bot.receive(BOB, upload(&note("b"))).unwrap();
+        }
+        assert_eq!(bot.sent(BOB), [mute(3, false)]);
+    }
+}
+
+#[test]
+fn unmuting_is_answered_with_a_backlog_even_after_the_authors_removal() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, mute(3, false)).unwrap();
+    bot.receive(ANN, mute(3, true)).unwrap();
+    assert_eq!(bot.sent(ANN), []);
+
+    bot.replica.set_policy(bot.now, policy(3));
+    bot.receive(ANN, mute(3, false)).unwrap();
+    assert!(matches!(bot.sent(ANN)[..], [DataMessage::Backlog(_)]));
+}
+
+#[test]
+fn muted_link_gets_roots_until_they_cover_the_skipped_entries() {
+    let mut bot = Bot::linked();
+    bot.receive(BOB, mute(3, true)).unwrap();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    bot.wait_until(9_999);
+    bot.receive(ANN, push_of(&entry(3, 9_999, "b", b"")))
+        .unwrap();
+    for ms in [10_000, 20_000] {
+        assert_eq!(bot.replica.neighbours.announce_at(), at(ms));
+        bot.wait_until(ms);
+        assert!(matches!(bot.sent(BOB)[..], [DataMessage::Status(_)]));
+    }
+    assert_eq!(bot.replica.neighbours.announce_at(), at(80_000));
+}
+
+// ---- Sessions ----
+
+#[test]
+fn slow_storage_pauses_uploads_responses_and_blob_requests() {
+    let mut bot = Bot::linked();
+    bot.overload_storage();
+    bot.await_blobs(1);
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    assert_eq!(bot.fetch(&[note("b")]), []);
+    assert!(bot.replica.store().is_empty());
+
+    bot.complete_writes();
+    assert!(bot.has(&note("a")) && bot.replica.fetchers.has_next(ANN));
+}
+
+#[test]
+fn too_many_missing_blobs_pause_uploads_and_responses_and_drop_pushes() {
+    let mut bot = Bot::linked();
+    bot.await_blobs(8_192);
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    bot.fetch(&[note("b")]);
+    assert!(bot.replica.store().is_empty());
+    assert_eq!(
+        bot.receive(ANN, push_of(&entry(3, 0, "c", &zeros(2_000)))),
+        DROPPED
+    );
+}
+
+#[test]
+fn uploaded_entries_count_towards_the_rate_limit() {
+    let mut bot = Bot::linked();
+    bot.replica
+        .peers
+        .get_mut(&ANN)
+        .unwrap()
+        .charge_upload(at(0), 100_000);
+    for (key, is_merged) in [("a", true), ("b", false)] {
+        bot.receive(ANN, upload(&note(key))).unwrap();
+        assert_eq!(bot.has(&note(key)), is_merged);
+    }
+    assert_eq!(bot.replica.wake_at(), at(5));
+}
+
+#[test]
+fn requests_beyond_the_queues_are_dropped() {
+    let mut bot = Bot::linked();
+    let request = comparison();
+    assert_limit(128, || bot.receive(ANN, request.clone()).is_ok());
+    assert!(bot.replica.neighbours.is_being_served(at(0), ANN));
+    let request = DataMessage::BlobRequest(vec![ValueHash([0; 32]); 4_097]);
+    assert_eq!(bot.receive(ANN, request), DROPPED);
+}
+
+#[test]
+fn malformed_sync_message_is_a_violation_and_aborts_only_its_own_session() {
+    let mut bot = Bot::linked();
+    for request in [vec![0xff], vec![2, 0]] {
+        assert_eq!(
+            bot.receive(ANN, DataMessage::SyncRequest(request.into())),
+            MALFORMED
+        );
+    }
+
+    bot.replica.start_session(ANN);
+    for (link, result, session) in [(BOB, Ok(()), Some(ANN)), (ANN, MALFORMED, None)] {
+        assert_eq!(
+            bot.receive(link, DataMessage::SyncResponse(vec![0xff].into())),
+            result
+        );
+        assert_eq!(bot.session_link(), session);
+    }
+}
+
+/// E-9.3
+#[test]
+fn uploaded_markers_wait_for_the_end_of_the_upload() {
+    let mut bot = Bot::linked();
+    let [harmless, early, later] = [marker(2, 0), marker(3, 1), marker(5, 1)];
+    for signed in [
+        &note("a"),
+        &harmless,
+        &early,
+        &entry(3, 4, "a", b""),
+        &later,
+    ] {
+        bot.receive(ANN, upload(signed)).unwrap();
+    }
+    assert!(bot.has(&harmless) && bot.has(&entry(3, 4, "a", b"")));
+    bot.receive(ANN, comparison()).unwrap();
+    assert!(bot.has(&later));
+}
+
+#[test]
+fn forged_marker_is_a_violation_when_it_is_released() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    bot.receive(ANN, upload(&forged(&marker(2, 1)))).unwrap();
+    assert_eq!(
+        bot.receive(ANN, comparison()),
+        Err(DataMessageError::InvalidSignature)
+    );
+}
+
+#[test]
+fn fetched_marker_is_merged_at_the_end_of_the_pass() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    bot.fetch(&[marker(2, 1)]);
+    assert!(bot.has(&marker(2, 1)));
+}
+
+#[test]
+fn new_session_discards_the_requests_and_markers_of_an_aborted_one() {
+    let mut bot = Bot::linked();
+    bot.replica.start_session(ANN);
+    bot.replica
+        .peers
+        .get_mut(&ANN)
+        .unwrap()
+        .hold_marker(marker(2, 1), EntryOrigin::Session);
+    bot.replica.start_session(ANN);
+    assert_eq!(bot.sent(ANN), [comparison()]);
+    assert!(!bot.replica.peers[&ANN].holds_marker_of(&id(3)));
+}
+
+#[test]
+fn session_ends_with_a_status_unless_it_found_no_difference() {
+    assert_eq!(Bot::synchronised().fetch(&[]), []);
+    for (author, is_retried) in [(3, false), (9, true)] {
+        let mut bot = Bot::synchronised();
+        let sent = bot.fetch(&[entry(author, 1, "a", b"")]);
+        assert!(matches!(sent[..], [DataMessage::Status(_)]), "{sent:?}");
+        assert_eq!(
+            bot.replica.neighbours.next_session_at().is_some(),
+            is_retried
+        );
+        assert!(bot.is_synchronised());
+    }
+}
+
+///
+#[test]
+fn fetching_an_old_entry_withdraws_the_confirmation() {
+    let mut bot = Bot::synchronised();
+    let recent = entry(3, 5_000, "b", b"");
+    bot.fetch(core::slice::from_ref(&recent));
+    assert!(bot.is_synchronised());
+    bot.fetch(&[recent, note("a")]);
+    assert!(!bot.is_synchronised());
+}
+
+///
+#[test]
+fn diverged_session_with_a_neighbour_of_another_quota_withdraws_the_confirmation() {
+    let mut bot = Bot::synchronised();
+    for (quota, warnings) in [
+        (Quota::default(), 0),
+        (Quota::new(1, 1), 1),
+        (Quota::new(2, 2), 0),
+    ] {
+        bot.receive(ANN, DataMessage::Quota(quota)).unwrap();
+        assert_eq!(bot.actions().len(), warnings);
+    }
+    bot.fetch(&[]);
+    assert!(bot.is_synchronised());
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    assert!(!bot.is_synchronised());
+}
+
+///
+#[test]
+fn future_entry_is_fetched_once_and_suspends_the_sessions_with_its_holder() {
+    let mut bot = Bot::synchronised();
+    bot.fetch(&[entry(3, HOUR, "a", b"")]);
+    assert_eq!(bot.replica.report.future, 1);
+
+    // An aborted session says nothing about the entry.
+    bot.replica.start_session(ANN);
+    bot.wait_until(35_000);
+    let newest = date(HOUR);
+    bot.receive(ANN, DataMessage::Status(RootSummary { newest, ..SUMMARY }))
+        .unwrap();
+    bot.replica.sync(bot.now);
+    bot.wait_until(35_001);
+    assert_eq!(bot.session_link(), None);
+}
+
+#[test]
+fn session_converges_only_once_its_blobs_have_arrived() {
+    let blob = blob_of_zeros(2_000);
+    for (len, is_retried) in [(2_000, false), (0, true)] {
+        let mut bot = Bot::synchronised();
+        let sent = bot.fetch(&[entry(3, 1, "a", &zeros(2_000))]);
+        assert_eq!(sent, [DataMessage::BlobRequest(vec![blob.hash])]);
+        assert_eq!(bot.session_link(), Some(ANN));
+
+        bot.receive(ANN, DataMessage::Blobs(vec![fragment(blob, 0, len)]))
+            .unwrap();
+        assert_eq!(bot.session_link(), None);
+        assert_eq!(
+            bot.replica.neighbours.next_session_at().is_some(),
+            is_retried
+        );
+    }
+}
+
+#[test]
+fn only_traffic_of_a_session_restarts_its_timeout() {
+    let blob = blob_of_zeros(9_000);
+    let request = DataMessage::BlobRequest(vec![blob.hash]);
+    for (link, message, is_restarted) in [
+        (ANN, request.clone(), true),
+        (BOB, request, false),
+        (ANN, DataMessage::Blobs(vec![fragment(blob, 0, 0)]), true),
+        (ANN, DataMessage::Blobs(vec![fragment(blob, 1, 1)]), false),
+        (ANN, comparison(), false),
+    ] {
+        let mut bot = Bot::linked();
+        bot.replica.start_session(ANN);
+        bot.discard_output();
+        bot.await_blobs(1);
+        bot.wait_until(20_000);
+        bot.receive(link, message).unwrap();
+        bot.sent(link);
+        bot.wait_until(30_000);
+        assert_eq!(bot.session_link().is_some(), is_restarted);
+    }
+}
+
+#[test]
+fn running_session_holds_up_other_sessions_and_the_announcement() {
+    for message in [DataMessage::Status(SUMMARY), DataMessage::Backlog(SUMMARY)] {
+        let mut bot = Bot::synchronised();
+        bot.receive(BOB, push_of(&entry(3, 0, "a", b""))).unwrap();
+        bot.wait_until(50_000);
+        bot.replica.start_session(ANN);
+        bot.receive(BOB, message).unwrap();
+        bot.discard_output();
+        bot.wait_until(70_000);
+        assert_eq!(bot.sent(BOB), []);
+        assert_eq!(bot.replica.wake_at(), at(80_000));
+
+        bot.replica.handle_link_down(bot.now, ANN);
+        assert_eq!(bot.session_link(), Some(BOB));
+    }
+}
+
+#[test]
+fn closed_link_leaves_no_state_and_ends_no_other_session() {
+    let mut bot = Bot::linked();
+    bot.await_blobs(1);
+    bot.receive(ANN, mute(3, true)).unwrap();
+    bot.replica.start_session(BOB);
+    bot.replica.handle_link_down(bot.now, ANN);
+    assert_eq!(bot.session_link(), Some(BOB));
+
+    let mut replica = bot.replica;
+    assert!(!replica.peers.contains_key(&ANN) && !replica.servers.contains_key(&ANN));
+    assert!(!replica.queues.is_any_muted());
+    assert_eq!(replica.neighbours.id(ANN), None);
+    assert_eq!(replica.status().missing_blobs, 0);
+}
+
+// ---- Rounds and policies ----
+
+#[test]
+fn equal_root_at_an_old_date_is_no_match() {
+    let mut bot = Bot::synchronised();
+    let old = bot.summary();
+    bot.receive(ANN, push_of(&entry(3, 6_000, "a", b"")))
+        .unwrap();
+    bot.wait_until(20_000);
+    bot.receive(ANN, DataMessage::Status(old)).unwrap();
+    assert_eq!(bot.replica.neighbours.next_session_at(), Some(at(30_001)));
+}
+
+#[test]
+fn bot_reports_its_root_if_it_is_sampled_or_a_neighbour_of_the_requester() {
+    for (is_in_sample, link, reports) in [(true, BOB, 1), (false, ANN, 1), (false, BOB, 0)] {
+        let mut bot = Bot::linked();
+        bot.replica.set_policy(bot.now, policy(100));
+        let mut queries = (0..100).map(|ms| query(1, ms));
+        let query = queries.find(|query| is_sampled(&query.id(), &id(0), 100) == is_in_sample);
+        bot.receive(link, DataMessage::RootQuery(query.unwrap()))
+            .unwrap();
+        assert_eq!(bot.sent(link).len(), reports);
+    }
+}
+
+#[test]
+fn superseded_query_is_answered_with_the_newer_one_until_its_requester_is_removed() {
+    let mut bot = Bot::linked();
+    let [old, new] = [1, 2].map(|ms| DataMessage::RootQuery(query(3, ms)));
+    bot.receive(ANN, new.clone()).unwrap();
+    bot.discard_output();
+    bot.receive(ANN, old.clone()).unwrap();
+    assert_eq!(bot.sent(ANN), [new]);
+
+    for members in [3, 4] {
+        bot.replica.set_policy(bot.now, policy(members));
+    }
+    bot.receive(ANN, old.clone()).unwrap();
+    assert_eq!(bot.sent(BOB), [old]);
+}
+
+#[test]
+fn new_neighbour_gets_the_query_only_while_reports_are_collected() {
+    for is_querying in [false, true] {
+        let mut bot = Bot::synchronised();
+        if is_querying {
+            bot.replica.sync(bot.now);
+        }
+        bot.replica.handle_link_up(bot.now, LinkId(3), id(3));
+        let sent = bot.sent(LinkId(3));
+        assert_eq!(sent[0], DataMessage::Quota(Quota::default()));
+        assert_eq!(
+            matches!(sent[..], [.., DataMessage::RootQuery(_)]),
+            is_querying
+        );
+    }
+}
+
+#[test]
+fn comparing_roots_asks_again_only_if_a_member_has_not_confirmed() {
+    for (members, unconfirmed) in [(3, vec![]), (4, vec![id(3)])] {
+        let mut bot = Bot::synchronised();
+        bot.replica.set_policy(bot.now, policy(members));
+        bot.fetch(&[]);
+        assert_eq!(bot.replica.compare_roots(bot.now), unconfirmed);
+        assert_eq!(bot.sent(ANN).len(), unconfirmed.len());
+    }
+}
+
+#[test]
+fn policy_that_admits_other_entries_starts_a_round() {
+    let quota = Quota::new(1, 1);
+    let readers = [(id(3), RemovalCutoff::VoidsAll)].into();
+    let former_members = [(id(9), None)].into();
+    for (policy, starts_round) in [
+        (policy(5), false),
+        (DataPolicy { quota, ..policy(4) }, true),
+        (
+            DataPolicy {
+                readers,
+                ..policy(4)
+            },
+            true,
+        ),
+        (
+            DataPolicy {
+                former_members,
+                ..policy(4)
+            },
+            true,
+        ),
+    ] {
+        let mut bot = Bot::synchronised();
+        let announced = (policy.quota == quota).then_some(DataMessage::Quota(quota));
+        bot.replica.set_policy(bot.now, policy);
+        assert_eq!(bot.sent(ANN).pop(), announced);
+        bot.wait_until(15_000);
+        assert_eq!(bot.replica.round.is_querying(), starts_round);
+    }
+}
+
+#[test]
+fn sole_member_trusts_itself_after_an_hour_unless_it_was_restored() {
+    let restored = (Bytes::from(crate::storage::DATA_RESTORED_KEY), zeros(1));
+    for (members, items, ms, has_doubts) in [
+        (1, vec![], HOUR, false),
+        (1, vec![], HOUR - 1, true),
+        (2, vec![], HOUR, true),
+        (1, vec![restored], HOUR, true),
+    ] {
+        let mut bot = Bot::restore(members, items);
+        bot.wait_until(ms);
+        bot.replica.set_clock_offset(None, false);
+        assert_eq!(bot.replica.doubts_clock(), has_doubts);
+        bot.replica.set_clock_offset(Some(0), true);
+        assert!(!bot.replica.doubts_clock());
+    }
+}
