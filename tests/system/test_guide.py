@@ -56,6 +56,8 @@ def expect_working(bots):
     """Checks that `bots`, which must be voters, share new data and can decide."""
     bots[-1].run("put facts probe written")
     expect_value(bots, "probe", "written")
+    # A restored sole voter has the data from the first member that dials, but waits for the last.
+    until(lambda: not bots[0].json("status")["paused"])
     decide(bots, "amend voting-period=3d")
 
 
