@@ -187,3 +187,20 @@ fn command_is_pending_only_once() {
         assert_eq!(machine.leave(now, departure).err(), refusal);
     }
 }
+
+#[test]
+fn leaver_waits_three_seconds_for_lagging_voters_if_a_learner_supplies_its_block() {
+    let mut chain = every_role();
+    let mut subject = Subject::new(&chain, 0);
+    let before = chain.tip();
+    chain.leave(0, Departure::Exit);
+    chain.commit();
+    let block = chain.encodings().pop().unwrap();
+    subject.announce(LEARNER, chain.tip());
+    subject.exchange(LEARNER, MembershipMessage::Blocks(vec![block]));
+
+    subject.wait(2 * SECOND);
+    assert_eq!(subject.tip(), Some(before));
+    subject.wait(SECOND);
+    assert_eq!(subject.tip(), Some(chain.tip()));
+}
