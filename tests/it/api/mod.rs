@@ -2,6 +2,7 @@
 
 mod addresses;
 mod bad_input;
+mod checks;
 mod commands;
 mod data;
 mod harness;

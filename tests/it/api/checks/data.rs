@@ -1,0 +1,188 @@
+//! Batches, logs, the history, watches and the quota.
+
+use super::*;
+
+#[test]
+fn dry_run_rejects_what_cannot_be_written_and_skips_what_has_expired() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, api::Increment::new("facts", "tea", -1));
+    let entry = |value| api::BatchEntry::new("tea", value);
+    let mut try_write = |kind, entry| {
+        let batch = api::PutBatch::new("facts", vec![entry]).with_mode(api::WriteMode::Overwrite);
+        let report = hosts.ok(ANN, batch.with_kind(kind).with_dry_run(true));
+        (
+            report.written,
+            report.rejected.first().map(|it| it.error.kind),
+        )
+    };
+
+    let map = MergeKind::LastWriterWins;
+    assert_eq!(try_write(map, entry(value_of_len(65_024))), (1, None));
+    assert_eq!(
+        try_write(map, entry(value_of_len(65_025))),
+        (0, Some(TooLarge))
+    );
+    assert_eq!(
+        try_write(map, entry(Json::NULL).with_expires_at(Network::START_TIME)),
+        (0, None)
+    );
+    for invalid in [
+        entry(value_of_len(1)).with_expires_at(UnixMillis(u64::MAX)),
+        entry(json("one")),
+        entry(Json::from_raw(i64::MAX.to_string())),
+    ] {
+        assert_eq!(
+            try_write(MergeKind::Counter, invalid),
+            (0, Some(InvalidArgument))
+        );
+    }
+}
+
+#[test]
+fn mode_of_a_batch_decides_which_keys_are_skipped() {
+    let mut hosts = Hosts::fixed(1);
+    for key in ["old", "gone"] {
+        hosts.ok(ANN, put(key, Json::NULL));
+    }
+    hosts.ok(ANN, api::Delete::new("facts", "gone"));
+    for (mode, skipped) in [
+        (api::WriteMode::Overwrite, &[][..]),
+        (api::WriteMode::SkipExisting, &["old", "new"]),
+        (
+            api::WriteMode::SkipExistingAndDeleted,
+            &["old", "gone", "new"],
+        ),
+    ] {
+        let entries =
+            ["old", "gone", "new", "new"].map(|key| api::BatchEntry::new(key, Json::NULL));
+        let batch = api::PutBatch::new("facts", entries.into()).with_mode(mode);
+        assert_eq!(hosts.ok(ANN, batch.with_dry_run(true)).skipped, skipped);
+    }
+}
+
+#[test]
+fn scan_of_the_past_returns_an_overwritten_value() {
+    let mut hosts = Hosts::fixed(1);
+    for letter in ['a', 'b'] {
+        hosts.ok(ANN, put("tea", blob(letter)));
+        hosts.run(SECOND);
+    }
+    let between = UnixMillis(Network::START_TIME.0 + 500);
+    let page = hosts.ok(ANN, api::ScanPast::new("facts", between));
+    assert_eq!(page.items[0].entry.value, blob('a'));
+}
+
+#[test]
+fn interleaved_scans_of_logs_return_only_their_own_records() {
+    let mut hosts = Hosts::fixed(1);
+    let mut scans = [("a", "x"), ("a", "y"), ("b", "x")].map(|(name, scope)| {
+        let append = api::Append::new(name, Json::NULL).with_scope(scope);
+        let ids = [(); 4].map(|()| hosts.ok(ANN, append.clone()));
+        (
+            api::ScanRecords::new(name).with_scope(scope).with_limit(1),
+            ids,
+        )
+    });
+    for index in 0..4 {
+        for (scan, ids) in &mut scans {
+            let page = hosts.ok(ANN, scan.clone());
+            assert_eq!(page.items[0].id, ids[index]);
+            assert_eq!(page.next.is_some(), index < 3);
+            scan.cursor = page.next;
+        }
+    }
+}
+
+#[test]
+fn key_without_an_id_is_no_record() {
+    let mut hosts = Hosts::fixed(1);
+    for key in ["x/", "x/y/z", "x/id"] {
+        hosts.ok(ANN, put(key, Json::NULL));
+    }
+    assert_eq!(
+        hosts.ok(ANN, api::CountRecords::new("facts").with_scope("x")),
+        1
+    );
+}
+
+#[test]
+fn voter_with_another_value_is_no_endorser() {
+    let mut hosts = Hosts::fixed(3);
+    for (bot, value) in [(ANN, "hot"), (BOB, "hot"), (CAT, "cold")] {
+        hosts.ok(bot, put("tea", json(value)).with_kind(MergeKind::PerAuthor));
+    }
+    hosts.run(SECOND);
+    let entry = hosts
+        .ok(ANN, api::GetEndorsed::new("facts", "tea", 2))
+        .unwrap();
+    assert_eq!(entry.endorsers.len(), 2);
+}
+
+#[test]
+fn watch_reports_a_damaged_value_as_a_lost_event() {
+    let mut hosts = Hosts::fixed(1);
+    let endorse = |key, value| put(key, value).with_kind(MergeKind::PerAuthor);
+    hosts.ok(ANN, endorse("first", blob('t')));
+    let watch = hosts.subscribe(ANN, api::WatchEndorsed::new("facts", 1));
+    let blob_prefix = StorageItem::BLOB_PREFIX.as_bytes();
+    let stored = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(|item| item.key.starts_with(blob_prefix));
+    let key = stored.unwrap().key.clone();
+
+    hosts.net.set_disk_stalled(at(ANN), true);
+    hosts.send(ANN, endorse("second", blob('t')));
+    hosts.send(ANN, endorse("third", json("inline")));
+    hosts.net.inject(at(ANN), Input::Loaded(key, None));
+    hosts.run(60 * SECOND);
+    assert_eq!(
+        hosts.event_names(ANN, watch, "")[..2],
+        ["lagged", "endorsement_changed"]
+    );
+}
+
+#[test]
+fn quota_warning_starts_at_80_percent_and_names_who_holds_up_deletions() {
+    let mut hosts = Hosts::fixed(2);
+    for bot in [ANN, BOB] {
+        let mut options = options(bot, fixed(2));
+        options.quota.max_entries = 5;
+        hosts.open(bot, options).unwrap();
+    }
+    hosts.ok(BOB, api::Ready::new());
+    let warning = |hosts: &mut Hosts| hosts.status(ANN).quota.warning.unwrap_or_default();
+    for key in ["a", "b"] {
+        hosts.ok(BOB, put(key, Json::NULL));
+        hosts.run(SECOND);
+        hosts.ok(ANN, api::Delete::new("facts", key));
+    }
+    hosts.ok(ANN, put("c", Json::NULL));
+    assert_eq!(warning(&mut hosts), "");
+
+    hosts.ok(ANN, put("d", Json::NULL));
+    assert!(warning(&mut hosts).contains("2 values and 2 deletions"));
+    assert!(warning(&mut hosts).contains("bob does that after"));
+    hosts.crash(BOB);
+    assert!(warning(&mut hosts).contains("bob is offline"));
+    let former = vec![api::FormerBot::new(id(BOB))];
+    hosts.ok(
+        ANN,
+        api::SetMembers::new(Vec::new()).with_former_members(former),
+    );
+    assert!(warning(&mut hosts).contains("has left"));
+
+    hosts.ok(ANN, put("e", Json::NULL));
+    let hint = hosts.error(ANN, put("f", Json::NULL)).hint.unwrap();
+    assert!(hint.starts_with("delete values") && hint.ends_with("on all members"));
+}
+
+#[test]
+fn received_values_are_written_as_soon_as_they_amount_to_a_mebibyte() {
+    let mut hosts = Hosts::fixed(2);
+    for index in 0..19 {
+        hosts.ok(BOB, put(&index.to_string(), value_of_len(64_000 + index)));
+    }
+    hosts.run(SECOND);
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 17);
+}

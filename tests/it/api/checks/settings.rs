@@ -1,0 +1,242 @@
+//! The options of a start, and what a node stores of them and of other members' addresses.
+
+use super::*;
+
+fn open_with(hosts: &mut Hosts, change: impl FnOnce(&mut Options)) -> Option<ErrorKind> {
+    let mut options = options(ANN, fixed(3));
+    change(&mut options);
+    hosts.open(ANN, options).err().map(|error| error.kind)
+}
+
+#[test]
+fn invalid_option_prevents_the_start() {
+    let changes: [fn(&mut Options); 5] = [
+        |options| options.name = "n".repeat(33),
+        |options| options.name = "a\nb".into(),
+        |options| options.addresses = vec!["a b".into()],
+        |options| options.peers = vec![(id(BOB), "a b".into())],
+        |options| options.former_members = vec![api::FormerBot::new(id(BOB))],
+    ];
+    let mut hosts = Hosts::default();
+    assert_eq!(
+        changes.map(|change| open_with(&mut hosts, change)),
+        [Some(InvalidArgument); 5]
+    );
+    assert_eq!(
+        open_with(&mut hosts, |it| it.software = "s".repeat(256)),
+        Some(TooLarge)
+    );
+    assert_eq!(open_with(&mut hosts, |it| it.name = "n".repeat(32)), None);
+}
+
+#[test]
+fn each_limit_has_a_minimum() {
+    let mut hosts = Hosts::default();
+    let mut check = |minimum: u32, set: fn(&mut Options, u32)| {
+        let failures = [minimum - 1, minimum].map(|n| open_with(&mut hosts, |it| set(it, n)));
+        assert_eq!(failures, [Some(InvalidArgument), None]);
+    };
+    check(1, |it, n| it.limits.max_pending_handshakes = n as usize);
+    check(1, |it, n| it.limits.handshake_rate.burst = n);
+    check(1, |it, n| it.limits.link_message_rate.per_second = n);
+    check(100, |it, n| it.limits.link_message_rate.burst = n);
+    check(2, |it, n| it.limits.max_author_posts = n as usize);
+    check(1, |it, n| it.limits.max_queued_outputs = n as usize);
+    check(1, |it, n| it.command_limits.call_rate.burst = n);
+    check(1, |it, n| it.command_limits.broadcast_rate.burst = n);
+    check(1, |it, n| {
+        it.command_limits.max_running_per_caller = n as usize
+    });
+    check(1, |it, n| it.command_limits.max_running = n as usize);
+
+    let too_low: [fn(&mut Options); 3] = [
+        |it| it.command_limits.max_stored_bytes = 16_000,
+        |it| it.command_limits.max_stored_bytes_per_caller = 16_000,
+        |it| it.limits.idle_timeout = Duration::ZERO,
+    ];
+    assert_eq!(
+        too_low.map(|change| open_with(&mut hosts, change)),
+        [Some(InvalidArgument); 3]
+    );
+}
+
+#[test]
+fn invalid_member_list_is_refused() {
+    let former = |bot| vec![api::FormerBot::new(id(bot))];
+    let misnamed = api::NamedBot {
+        name: "\n".into(),
+        ..named(BOB)
+    };
+    let requests = requests![
+        api::SetMembers::new(Vec::new()).with_former_members(former(ANN)),
+        api::SetMembers::new(vec![named(BOB)]).with_former_members(former(BOB)),
+        api::SetMembers::new(vec![misnamed]),
+    ];
+    Hosts::fixed(1).assert_all_fail(ANN, InvalidArgument, &requests);
+}
+
+#[test]
+fn byte_quota_must_cover_the_stored_entries_unless_they_are_void() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(BOB, put("tea", blob('t')));
+    hosts.run(SECOND);
+    hosts.ok(ANN, api::Stop::new());
+    for (cutoff_at, expected) in [(None, Some(InvalidArgument)), (Some(UnixMillis(0)), None)] {
+        let failure = open_with(&mut hosts, |options| {
+            options.start = fixed(1);
+            options.quota.max_bytes = 900;
+            options.former_members = vec![api::FormerBot::new(id(BOB)).with_cutoff_at(cutoff_at)];
+        });
+        assert_eq!(failure, expected);
+    }
+}
+
+#[test]
+fn oldest_of_257_given_addresses_is_forgotten_unless_it_is_pinned() {
+    for (others, is_kept) in [(254, true), (255, false)] {
+        let mut hosts = Hosts::isolated(3);
+        hosts.error(ANN, api::Connect::new("bob", "bob"));
+        let stranger = id(4);
+        open_with(&mut hosts, |options| {
+            options.peers = vec![(id(CAT), "cat".into())];
+            // Each address is given twice, and counts once.
+            options
+                .peers
+                .extend((0..2 * others).map(|n| (stranger, (n / 2).to_string())));
+        });
+        hosts.run(5 * SECOND);
+        let is_dialled = |address: &str| hosts.dials(ANN).contains(&(address.into(), false));
+        assert_eq!(["bob", "cat"].map(is_dialled), [true, is_kept]);
+    }
+}
+
+#[test]
+fn connect_replaces_the_given_addresses_of_the_member() {
+    let mut hosts = Hosts::isolated(2);
+    for address in ["cat", "bob"] {
+        hosts.error(ANN, api::Connect::new("bob", address));
+    }
+    hosts.start(ANN, Start::Resume);
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.net.dials(at(ANN))[0].len(), 1);
+}
+
+#[test]
+fn repeated_failures_are_reported_only_while_the_member_is_pinned() {
+    let mut hosts = Hosts::isolated(2);
+    let failures_after_restart = |hosts: &mut Hosts| {
+        hosts.start(ANN, Start::Resume);
+        let feed = hosts.subscribe(ANN, api::Events::new());
+        hosts.run(20 * SECOND);
+        hosts.event_names(ANN, feed, "link_down").len()
+    };
+    hosts.error(ANN, api::Connect::new("bob", "bob"));
+    assert!(failures_after_restart(&mut hosts) > 1);
+    hosts.ok(ANN, api::Disconnect::new("bob"));
+    assert!(failures_after_restart(&mut hosts) <= 1);
+}
+
+#[test]
+fn addresses_that_have_all_failed_a_handshake_are_tried_in_turn_again() {
+    let mut hosts = Hosts::default();
+    let addresses = ["a", "b"];
+    for address in addresses {
+        hosts.net.set_route(address, AddressRoute::Silent);
+    }
+    open_with(&mut hosts, |it| {
+        it.peers = addresses.map(|one| (id(BOB), one.into())).into()
+    });
+    hosts.run(60 * SECOND);
+    let counts: Vec<_> = hosts.net.dials(at(ANN)).iter().map(Vec::len).collect();
+    assert_eq!(counts[..4], [2, 1, 2, 1]);
+}
+
+#[test]
+fn signed_addresses_are_stored_until_their_member_is_removed() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 1);
+    hosts.ok(ANN, api::SetMembers::new(Vec::new()));
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 0);
+}
+
+#[test]
+fn damaged_item_that_the_bot_can_do_without_causes_a_warning() {
+    for prefix in ["node/grantees", "data/", "command/"] {
+        let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+        let command = register(&mut hosts, ANN, Allow::Only(vec!["bob".into()]));
+        hosts.send(BOB, call(Some("ann")));
+        invocation(&mut hosts, ANN, command);
+        hosts.ok(ANN, put("tea", json("hot")));
+        hosts.crash(BOB);
+
+        hosts.corrupt(ANN, prefix.as_bytes());
+        hosts.start(ANN, Start::Resume);
+        assert_eq!(
+            hosts.warnings(ANN),
+            [WarningKind::StorageCorrupted],
+            "{prefix}"
+        );
+    }
+}
+
+#[test]
+fn settings_of_another_bot_prevent_the_start() {
+    let mut hosts = Hosts::fixed(1);
+    let settings = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(|item| item.key == "node/settings")
+        .cloned();
+    hosts.net.overwrite_item(at(BOB), settings.unwrap());
+    assert_eq!(
+        hosts.open(BOB, options(BOB, fixed(2))).unwrap_err().kind,
+        WrongCommunity
+    );
+}
+
+#[test]
+fn settings_with_trailing_bytes_count_as_damaged() {
+    use interbot::internal::storage::{decode_item, encode_item};
+
+    let mut hosts = Hosts::fixed(1);
+    let settings = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(|item| item.key == "node/settings")
+        .cloned();
+    let StorageItem { key, value } = settings.unwrap();
+    let body = decode_item(&id(ANN), &key, &value).unwrap();
+    let value = encode_item(&id(ANN), &key, &[&body[..], &[0]].concat());
+    hosts
+        .net
+        .overwrite_item(at(ANN), StorageItem { key, value });
+    assert_eq!(
+        open_with(&mut hosts, |it| it.start = Start::Resume),
+        Some(StorageCorrupted)
+    );
+}
+
+#[test]
+fn member_expects_members_and_invited_bots_and_an_applicant_its_inviter() {
+    let expects = |hosts: &Hosts, bot, peer, credential: &[u8]| {
+        hosts
+            .net
+            .node(at(bot))
+            .expects(Network::START_TIME, id(peer), credential)
+    };
+    let hosts = Hosts::isolated(2);
+    assert!(expects(&hosts, ANN, BOB, &[]) && !expects(&hosts, ANN, CAT, &[]));
+    let hosts = Hosts::with_applicant();
+    assert!(expects(&hosts, BOB, ANN, &[]) && !expects(&hosts, BOB, CAT, &[]));
+
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.ok(BOB, api::Leave::new());
+    assert!(!expects(&hosts, BOB, ANN, &[]) && !expects(&hosts, ANN, BOB, &[]));
+    hosts.ok(ANN, api::Invite::new());
+    let token = hosts
+        .net
+        .node(at(ANN))
+        .unused_invitations(Network::START_TIME)[0];
+    assert!(expects(&hosts, ANN, CAT, &token) && !expects(&hosts, ANN, CAT, &[0; 32]));
+}

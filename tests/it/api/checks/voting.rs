@@ -1,0 +1,193 @@
+//! Proposals, invitations and recoveries.
+
+use super::*;
+
+#[test]
+fn change_must_suit_its_subject() {
+    let mut hosts = Hosts::founder();
+    let bob = id(BOB).to_string();
+    hosts.ok(ANN, admission(BOB));
+    hosts.ok(ANN, api::Propose::new(ProposedChange::remove(&bob, None)));
+    let cutoff = Some(UnixMillis(1));
+    for (change, expected) in [
+        (admission(ANN).change, Some(InvalidState)),
+        (ProposedChange::remove(&bob, None), Some(InvalidState)),
+        (ProposedChange::remove(&bob, cutoff), None),
+        (ProposedChange::rename("ann", ""), Some(InvalidArgument)),
+        (
+            ProposedChange::set_role("ann", MemberRole::Learner, cutoff),
+            Some(InvalidArgument),
+        ),
+    ] {
+        let request = hosts.send(ANN, api::CheckProposal::new(change.clone()));
+        assert_eq!(hosts.failure(ANN, request), expected, "{change:?}");
+    }
+    assert_eq!(
+        hosts.error(ANN, api::SetMembers::new(Vec::new())).kind,
+        InvalidState
+    );
+}
+
+#[test]
+fn removal_keeps_the_cutoff_of_a_reader_and_the_largest_json_integer_means_none() {
+    let mut hosts = Hosts::founder();
+    let bob = id(BOB).to_string();
+    hosts.ok(ANN, admission(BOB));
+    let demotion = ProposedChange::set_role(&bob, MemberRole::Reader, Some(UnixMillis(5)));
+    hosts.ok(ANN, api::Propose::new(demotion));
+    for (given, expected) in [(None, 5), (Some(UnixMillis((1 << 53) - 1)), u64::MAX)] {
+        let receipt = hosts.ok(ANN, api::Propose::new(ProposedChange::remove(&bob, given)));
+        let proposal = hosts.ok(
+            ANN,
+            api::GetProposal::new(receipt.proposal.unwrap().to_string()),
+        );
+        let api::ProposalSubject::Remove { cutoff_at, .. } = proposal.change else {
+            panic!("{proposal:?}")
+        };
+        assert_eq!(cutoff_at.0, expected);
+    }
+}
+
+#[test]
+fn submission_that_is_not_committed_in_ten_seconds_gets_a_pending_receipt() {
+    let mut hosts = Hosts::pair();
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.net.set_disk_stalled(at(BOB), true);
+    assert_eq!(hosts.time_to_answer(ANN, admission(CAT)), 10 * SECOND);
+    hosts.net.set_disk_stalled(at(BOB), false);
+    hosts.run(10 * SECOND);
+    assert_eq!(
+        hosts.event_names(ANN, feed, "submission"),
+        ["submission_ended"]
+    );
+}
+
+#[test]
+fn number_that_a_recovery_has_freed_does_not_identify_a_proposal() {
+    let mut hosts = Hosts::pair();
+    let height = hosts.status(ANN).height;
+    hosts.ok(ANN, admission(CAT));
+    let recovery = api::PrepareRecovery::new(vec!["ann".into(), "bob".into()]).with_height(height);
+    let checkpoint = hosts.ok(ANN, recovery).checkpoint;
+    hosts.ok(ANN, api::ConfirmCheckpoint::new(checkpoint));
+    hosts.ok(
+        BOB,
+        api::FetchCheckpoint::new(checkpoint).with_source("ann@ann".to_string()),
+    );
+    hosts.ok(BOB, api::ConfirmCheckpoint::new(checkpoint));
+    hosts.run(10 * SECOND);
+
+    let number = hosts.ok(ANN, admission(4)).proposal.unwrap().to_string();
+    assert_eq!(
+        hosts.error(ANN, api::Withdraw::new(&number)).kind,
+        Ambiguous
+    );
+    let exact = hosts.ok(ANN, api::GetProposal::new(number)).id;
+    hosts.ok(ANN, api::Withdraw::new(exact.to_string()));
+}
+
+#[test]
+fn source_of_a_checkpoint_is_checked_and_stored() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, admission(BOB));
+    let fetch = |source: &str| {
+        api::FetchCheckpoint::new(unknown_checkpoint(9)).with_source(source.to_string())
+    };
+    hosts.assert_all_fail(
+        ANN,
+        InvalidArgument,
+        &requests![fetch("ann"), fetch("ann@a b")],
+    );
+
+    hosts.send(ANN, fetch(&format!("{}@bob", id(BOB))));
+    hosts.run(SECOND);
+    hosts.start(ANN, Start::Resume);
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.dials(ANN)[0], ("bob".into(), false));
+}
+
+#[test]
+fn download_of_a_checkpoint_is_replaced_only_by_that_of_another() {
+    let mut hosts = Hosts::founder();
+    let fetches = [(1, BOB), (2, CAT), (2, CAT)].map(|(height, source)| {
+        let source = format!("{}@{}", id(source), named(source));
+        hosts.send(
+            ANN,
+            api::FetchCheckpoint::new(unknown_checkpoint(height)).with_source(source),
+        )
+    });
+    let failures = fetches.map(|fetch| hosts.failure(ANN, fetch));
+    assert_eq!(failures, [Cancelled, Unavailable, Unavailable].map(Some));
+    assert_eq!(
+        hosts
+            .dials(ANN)
+            .iter()
+            .filter(|(address, _)| address == "bob")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn bot_that_accepts_no_links_cannot_invite_despite_its_address() {
+    let mut hosts = Hosts::default();
+    let mut options = options(ANN, create());
+    options.capabilities = interbot::link::Capabilities::CLIENT_ONLY;
+    hosts.open(ANN, options).unwrap();
+    assert_eq!(hosts.error(ANN, api::Invite::new()).kind, InvalidState);
+}
+
+#[test]
+fn restored_voter_refuses_decisions_and_warns_after_45_seconds() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, admission(BOB));
+    hosts.crash(ANN);
+    for mark in StorageItem::restore_marks(&id(ANN)) {
+        hosts.net.overwrite_item(at(ANN), mark);
+    }
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(hosts.time_to_answer(ANN, admission(CAT)), 5 * SECOND);
+    let decisions = requests![
+        admission(CAT),
+        api::Invite::new(),
+        api::Vote::new("1", Choice::No),
+        api::Withdraw::new("1")
+    ];
+    hosts.assert_all_fail(ANN, NoQuorum, &decisions);
+    hosts.ok(ANN, api::Invite::new().with_role(InvitedRole::Rejoin));
+
+    hosts.run(39 * SECOND);
+    assert_eq!(hosts.warnings(ANN), []);
+    hosts.run(SECOND);
+    assert_eq!(hosts.warnings(ANN), [WarningKind::Paused]);
+
+    assert!(hosts.ok(ANN, api::Resume::new()).was_restored);
+    for mark in ["membership/restored", "data/restored"] {
+        assert_eq!(hosts.count_stored(ANN, mark), 0, "{mark}");
+    }
+}
+
+#[test]
+fn outdated_bot_refuses_what_needs_other_members() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    let mut upgraded = options(ANN, Start::Resume);
+    upgraded.simulate_next_version = true;
+    hosts.open(ANN, upgraded).unwrap();
+    let mut rules = hosts.ok(ANN, api::GetRules::new());
+    rules.protocol_version += 1;
+    hosts.ok(ANN, api::Propose::new(ProposedChange::amend(rules)));
+    hosts.run(10 * SECOND);
+
+    hosts.start(BOB, Start::Resume);
+    let started = hosts.net.now();
+    hosts.ok(BOB, api::Ready::new());
+    let requests = requests![
+        api::Connect::new("ann", "ann"),
+        api::Invite::new(),
+        api::Vote::new("1", Choice::No),
+        api::Withdraw::new("1"),
+        call(Some("ann")),
+    ];
+    hosts.assert_all_fail(BOB, UnsupportedVersion, &requests);
+    assert_eq!(hosts.net.now(), started);
+}
