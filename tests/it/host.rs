@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
-use interbot::api::{Error, NamedBot, Request, RequestId, Response};
+use interbot::api::{self, Error, NamedBot, Request, RequestId, Response};
 use interbot::bytes::Bytes;
 use interbot::internal::node::Event;
 use interbot::link::CloseReason;
@@ -67,6 +67,7 @@ pub(crate) struct Drained {
     pub(crate) resumed: Vec<LinkId>,
     pub(crate) written: Vec<StorageItem>,
     pub(crate) responses: BTreeMap<RequestId, Result<Response, Error>>,
+    pub(crate) delivered: Vec<api::Event>,
     pub(crate) events: Vec<Event>,
 }
 
@@ -90,6 +91,7 @@ impl Drained {
         self.resumed.extend(later.resumed);
         self.written.extend(later.written);
         self.responses.extend(later.responses);
+        self.delivered.extend(later.delivered);
         self.events.extend(later.events);
     }
 }
@@ -197,6 +199,7 @@ impl Host {
                 Action::Respond { id, result } => {
                     drained.responses.insert(id, result);
                 }
+                Action::Deliver { event, .. } => drained.delivered.push(event),
                 _ => {}
             }
         }

@@ -2,6 +2,7 @@
 //! specific close reason or error, without affecting other links.
 
 mod calls;
+mod checks;
 mod dials;
 mod flow_control;
 mod hosts;

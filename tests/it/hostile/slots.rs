@@ -7,7 +7,11 @@ use super::*;
 
 /// Returns the node of the key 1, in a community whose founders have the keys 1 to 4. It has room
 /// for one restricted link.
-fn founder() -> Host {
+pub(super) fn founder() -> Host {
+    founder_with(|_| {})
+}
+
+pub(super) fn founder_with(change: impl FnOnce(&mut Options)) -> Host {
     let identities = [1, 2, 3, 4].map(identity);
     let founders = identities.each_ref().map(|identity| (identity, ""));
     let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto)
@@ -16,11 +20,12 @@ fn founder() -> Host {
     options.start = interbot::Start::Genesis(Box::new(genesis));
     options.addresses = vec!["a.example:7700".into()];
     options.limits.max_restricted_links = 1;
+    change(&mut options);
     Host::start(options, 1, 9)
 }
 
 /// Returns a [`founder`] that is linked with all other voters.
-fn linked_founder() -> Host {
+pub(super) fn linked_founder() -> Host {
     let mut node = founder();
     for seed in 2..=4 {
         assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
@@ -28,7 +33,7 @@ fn linked_founder() -> Host {
     node
 }
 
-fn invite(node: &mut Host) -> Invitation {
+pub(super) fn invite(node: &mut Host) -> Invitation {
     match node.call(T0, api::Invite::default()) {
         Ok(api::Response::Invite(new)) => new.invitation.parse().expect("it is well-formed"),
         other => panic!("{other:?}"),
@@ -36,7 +41,7 @@ fn invite(node: &mut Host) -> Invitation {
 }
 
 /// Opens a stream from the key `seed` to `node`, and returns the peer before it has sent anything.
-fn accept(
+pub(super) fn accept(
     node: &mut Host,
     seed: u8,
     kind: LinkKind,
@@ -69,7 +74,7 @@ fn accept(
 
 /// Runs a handshake from the key `seed`, and returns the peer and code of each link that `node`
 /// closes as a result.
-fn open(
+pub(super) fn open(
     node: &mut Host,
     seed: u8,
     kind: LinkKind,

@@ -1,0 +1,91 @@
+//! The slots and limits of inbound restricted links (L-18, M-57).
+
+use super::*;
+
+fn open_restricted(node: &mut Host, seed: u8) -> Vec<(BotId, CloseCode)> {
+    open(node, seed, LinkKind::Restricted, None)
+}
+
+#[test]
+fn node_without_slots_refuses_even_a_voter() {
+    let mut node = founder_with(|options| options.limits.max_restricted_links = 0);
+    assert_eq!(
+        open_restricted(&mut node, 2),
+        [(id(2), CloseCode::UnknownMember)]
+    );
+}
+
+#[test]
+fn key_has_one_restricted_link_besides_its_member_link() {
+    let mut node = linked_founder();
+    assert_eq!(open_restricted(&mut node, 2), []);
+    assert_eq!(
+        open_restricted(&mut node, 2),
+        [(id(2), CloseCode::Replaced)]
+    );
+}
+
+#[test]
+fn slot_passes_to_a_higher_priority_at_once_and_to_an_equal_one_after_15_seconds() {
+    let [learner, stranger, other_stranger] = [2, 10, 11];
+    for (holder, newcomer, millis, code) in [
+        (stranger, learner, 0, CloseCode::LowerPriority),
+        (stranger, other_stranger, 14_999, CloseCode::Full),
+        (stranger, other_stranger, 15_000, CloseCode::LowerPriority),
+        (learner, stranger, 15_000, CloseCode::Full),
+    ] {
+        let mut node = sole_voter(&[learner]);
+        assert_eq!(open_restricted(&mut node, holder), []);
+        node.input(at(millis), Input::Flush);
+        let loser = if code == CloseCode::Full {
+            newcomer
+        } else {
+            holder
+        };
+        assert_eq!(open_restricted(&mut node, newcomer), [(id(loser), code)]);
+    }
+}
+
+#[test]
+fn lingering_link_of_a_removed_member_takes_no_slot() {
+    let mut node = sole_voter(&[2]);
+    link_as(&mut node, 2, LinkKind::Member);
+    remove(&mut node, 2);
+    assert_eq!(open_restricted(&mut node, 10), []);
+}
+
+#[test]
+fn unknown_message_or_post_closes_a_restricted_link() {
+    let post = encoded(&author(2, 1).sign(crate::POST_TIME, "", b"x"));
+    for message in [UNKNOWN_MESSAGE, &post] {
+        let mut node = founder();
+        let mut peer = link_as(&mut node, 2, LinkKind::Restricted);
+        assert_eq!(
+            send(&mut node, &mut peer, message).reasons(),
+            [PeerError::BadMessage.into()]
+        );
+    }
+}
+
+#[test]
+fn restricted_link_receives_at_most_64_kib() {
+    let mut node = founder();
+    let peer = link_as(&mut node, 10, LinkKind::Restricted);
+    node.receive(T0, peer.id, &vec![0; 64 * 1024 + 1]);
+    assert_eq!(
+        node.drain(T0).reasons(),
+        [PeerError::RateLimitExceeded.into()]
+    );
+}
+
+#[test]
+fn restricted_link_sends_about_one_mebibyte() {
+    let seeds: Vec<u8> = (2..12).collect();
+    let mut node = sole_voter(&seeds);
+    let mut peer = link_as(&mut node, 2, LinkKind::Restricted);
+    let anchor = node.ledger().unwrap().tip();
+    let request = bytes_of(|out| MembershipMessage::GetBlocks { from: 0, anchor }.encode(out));
+    let reason = (0..600).find_map(|_| send(&mut node, &mut peer, &request).reasons().pop());
+    assert_eq!(reason, Some(CloseReason::Local(CloseCode::Full)));
+    assert!((1 << 20..1_100_000).contains(&node.stats().sent_bytes));
+}
