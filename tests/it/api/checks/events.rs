@@ -86,3 +86,64 @@ fn answered_loads_and_writes_cause_no_warning() {
     hosts.run(40 * SECOND);
     assert_eq!(hosts.warnings(ANN), []);
 }
+
+#[test]
+fn status_counts_no_dial_as_a_link_and_has_no_warning_about_a_good_clock() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+    assert_eq!(hosts.status(ANN).clock_warning, None);
+    assert_eq!(hosts.ok(ANN, api::GetMember::new("bob")).height, None);
+
+    let mut hosts = Hosts::isolated(2);
+    hosts.net.set_route("bob", AddressRoute::Silent);
+    hosts.send(ANN, api::Connect::new("bob", "bob"));
+    hosts.run(SECOND);
+    assert_eq!(hosts.status(ANN).links, 0);
+    assert_eq!(
+        hosts.ok(ANN, api::ListPeers::new())[0].state,
+        api::LinkState::Connecting
+    );
+}
+
+#[test]
+fn applicant_is_told_of_its_progress_and_its_admission() {
+    let mut hosts = Hosts::with_applicant();
+    let feed = hosts.subscribe(BOB, api::Events::new());
+    hosts.run(SECOND);
+    hosts.events(BOB, feed);
+    hosts.start(ANN, Start::Resume);
+    hosts.ok(BOB, api::Ready::new());
+    let events = hosts.event_names(BOB, feed, "");
+    for name in ["link_up", "join_progress", "sync_changed"] {
+        assert!(events.contains(&name), "{name}");
+    }
+    assert_eq!(
+        events
+            .iter()
+            .filter(|name| **name == "member_added")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn entries_from_a_fast_clock_cause_a_warning() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, put("tea", Json::NULL));
+    hosts.net.set_clock_offset(at(ANN), -7 * 86_400_000);
+    hosts.status(ANN);
+    hosts.run(45 * SECOND);
+    assert!(hosts.warnings(ANN).contains(&WarningKind::Paused));
+}
+
+#[test]
+fn wall_clock_is_followed_if_it_deviates_by_more_than_100_ms() {
+    let mut hosts = Hosts::fixed(1);
+    for (offset, followed) in [(100, 0), (101, 101)] {
+        hosts.net.set_clock_offset(at(ANN), offset);
+        assert_eq!(
+            hosts.ok(ANN, api::GetTime::new()).wall.0,
+            Network::START_TIME.0 + followed
+        );
+    }
+}

@@ -1,5 +1,8 @@
 //! Posts and direct messages.
 
+use interbot::internal::protocol::data::Namespace;
+use interbot::sim::Attack;
+
 use super::*;
 
 fn messages(hosts: &mut Hosts, bot: usize, inbox: RequestId) -> Vec<Json> {
@@ -59,5 +62,52 @@ fn new_post_does_not_overtake_an_early_one_that_waits_for_storage() {
     assert_eq!(
         bodies(hosts.events(BOB, all)),
         ["first", "second"].map(json)
+    );
+}
+
+#[test]
+fn error_for_a_large_message_gives_the_limit_of_its_body() {
+    let error = Hosts::fixed(1).error(ANN, api::SendMessage::new("ann", value_of_len(64_977)));
+    assert!(error.message.ends_with("the limit of 64976 bytes"));
+}
+
+#[test]
+fn clock_that_is_set_forward_spares_a_message_only_until_it_has_been_compared() {
+    for is_compared in [false, true] {
+        let mut hosts = Hosts::isolated(2);
+        hosts.ok(
+            ANN,
+            api::SendMessage::new("ann", Json::NULL).with_ttl_ms(60_000),
+        );
+        if is_compared {
+            hosts.start(BOB, fixed(2));
+            hosts.ok(BOB, api::Connect::new("ann", "ann"));
+            hosts.run(3 * SECOND);
+        }
+        hosts.net.set_clock_offset(at(ANN), 120_000);
+        let inbox = hosts.subscribe(ANN, api::Inbox::new());
+        assert_eq!(messages(&mut hosts, ANN, inbox).is_empty(), is_compared);
+    }
+}
+
+#[test]
+fn message_that_does_not_decrypt_is_acknowledged() {
+    let mut net = Network::new(1);
+    let attack = |bot| (bot == BOB).then_some(Attack::Scripted);
+    net.open_fixed_with("test", 2, attack, |_| {});
+    net.dial(at(BOB), at(ANN));
+    net.call(at(ANN), api::Inbox::new()).unwrap();
+    net.run_for(5 * SECOND);
+
+    // The id of a message from Ann to herself is a valid key for any message to her.
+    let key = Hosts::fixed(1).ok(ANN, api::SendMessage::new("ann", Json::NULL));
+    net.with_adversary(at(BOB), |bob, now| {
+        bob.put(now, Namespace::MAIL, &key, vec![7; 60].into())
+    });
+    net.run_for(5 * SECOND);
+    assert_eq!(
+        net.node(at(ANN)).data().len(),
+        2,
+        "the message and its acknowledgement"
     );
 }

@@ -124,6 +124,25 @@ impl Hosts {
             .collect()
     }
 
+    /// Returns the storage item with Ann's settings.
+    fn stored_settings(&self) -> StorageItem {
+        let mut items = self.net.stored_items(at(ANN));
+        items
+            .find(|item| item.key == "node/settings")
+            .expect("Ann has started")
+            .clone()
+    }
+
+    /// Restarts Ann as if her storage had been restored from a backup.
+    fn restore(&mut self) {
+        self.run(Duration::ZERO);
+        self.crash(ANN);
+        for mark in StorageItem::restore_marks(&id(ANN)) {
+            self.net.overwrite_item(at(ANN), mark);
+        }
+        self.start(ANN, Start::Resume);
+    }
+
     fn count_stored(&mut self, bot: usize, prefix: &str) -> usize {
         self.run(Duration::ZERO);
         let items = self.net.stored_items(at(bot));

@@ -183,12 +183,7 @@ fn damaged_item_that_the_bot_can_do_without_causes_a_warning() {
 #[test]
 fn settings_of_another_bot_prevent_the_start() {
     let mut hosts = Hosts::fixed(1);
-    let settings = hosts
-        .net
-        .stored_items(at(ANN))
-        .find(|item| item.key == "node/settings")
-        .cloned();
-    hosts.net.overwrite_item(at(BOB), settings.unwrap());
+    hosts.net.overwrite_item(at(BOB), hosts.stored_settings());
     assert_eq!(
         hosts.open(BOB, options(BOB, fixed(2))).unwrap_err().kind,
         WrongCommunity
@@ -200,12 +195,7 @@ fn settings_with_trailing_bytes_count_as_damaged() {
     use interbot::internal::storage::{decode_item, encode_item};
 
     let mut hosts = Hosts::fixed(1);
-    let settings = hosts
-        .net
-        .stored_items(at(ANN))
-        .find(|item| item.key == "node/settings")
-        .cloned();
-    let StorageItem { key, value } = settings.unwrap();
+    let StorageItem { key, value } = hosts.stored_settings();
     let body = decode_item(&id(ANN), &key, &value).unwrap();
     let value = encode_item(&id(ANN), &key, &[&body[..], &[0]].concat());
     hosts
@@ -239,4 +229,96 @@ fn member_expects_members_and_invited_bots_and_an_applicant_its_inviter() {
         .node(at(ANN))
         .unused_invitations(Network::START_TIME)[0];
     assert!(expects(&hosts, ANN, CAT, &token) && !expects(&hosts, ANN, CAT, &[0; 32]));
+}
+
+#[test]
+fn start_without_a_name_keeps_the_stored_one() {
+    let mut hosts = Hosts::isolated(0);
+    hosts.ok(ANN, api::SetMembers::new(vec![id(BOB).into()]));
+    hosts.open(ANN, Options::default()).unwrap();
+    assert_eq!(hosts.ok(ANN, api::GetMember::new("ann")).id, id(ANN));
+}
+
+#[test]
+fn members_at_one_address_are_dialled_and_pinned_separately() {
+    let mut hosts = Hosts::default();
+    open_with(&mut hosts, |it| {
+        it.peers = [BOB, CAT].map(|bot| (id(bot), "bob".into())).into()
+    });
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.event_names(ANN, feed, "link_down").len(), 2);
+
+    hosts.error(ANN, api::Connect::new("bob", "bob"));
+    hosts.start(ANN, Start::Resume);
+    hosts.run(5 * SECOND);
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.run(40 * SECOND);
+    let is_about_bob =
+        |event: &Event| matches!(event, Event::LinkDown { peer, .. } if peer.name == "bob");
+    let events = hosts.events(ANN, feed);
+    assert!(!events.is_empty() && events.iter().all(is_about_bob));
+}
+
+#[test]
+fn only_an_invited_applicant_gets_fallbacks_and_it_stores_them_until_its_admission() {
+    let mut hosts = Hosts::pair();
+    let expired = hosts.ok(ANN, api::Invite::new().with_lifetime_ms(1));
+    let valid = hosts.ok(ANN, api::Invite::new());
+    hosts.run(3 * SECOND);
+    for (bot, invitation, stored) in [(4, expired, 0), (CAT, valid, 1)] {
+        hosts.start(bot, join(&invitation));
+        hosts.run(SECOND);
+        assert_eq!(hosts.count_stored(bot, "join/contacts"), stored);
+    }
+    assert_eq!(
+        hosts.error(4, api::Ready::new()).message,
+        "this bot's application has failed"
+    );
+
+    // The admission happens in Cat's absence, and no HEAD of Bob is left when she returns.
+    hosts.crash(CAT);
+    hosts.ok(BOB, api::Vote::new("2", Choice::Yes));
+    hosts.run(SECOND);
+    hosts.crash(BOB);
+    for bot in [ANN, CAT] {
+        hosts.start(bot, Start::Resume);
+    }
+    hosts.run(10 * SECOND);
+    assert_eq!(hosts.count_stored(CAT, "join/contacts"), 0);
+    assert_eq!(hosts.count_stored(CAT, "addresses/"), 2);
+    assert!(hosts.dials(CAT).contains(&("bob".into(), true)));
+}
+
+#[test]
+fn former_member_keeps_the_addresses_and_waits_for_no_admission() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.run(3 * SECOND);
+    hosts.ok(BOB, api::Leave::new());
+    assert_eq!(hosts.count_stored(BOB, "addresses/"), 1);
+    assert_eq!(
+        hosts.time_to_answer(BOB, put("tea", Json::NULL)),
+        Duration::ZERO
+    );
+    assert_eq!(hosts.error(BOB, api::Ready::new()).kind, NotAMember);
+}
+
+#[test]
+fn address_without_a_transport_is_left_out_of_later_dials() {
+    let mut hosts = Hosts::default();
+    hosts.net.set_transports(at(ANN), &["tcp"]);
+    open_with(&mut hosts, |it| {
+        it.peers = vec![(id(BOB), "ws://bob".into())]
+    });
+    hosts.run(5 * SECOND);
+    hosts.start(BOB, fixed(3));
+    hosts.ok(BOB, api::SetAddresses::new(vec!["tcp://bob".into()]));
+    hosts.ok(BOB, api::Connect::new("ann", "ann"));
+    hosts.run(5 * SECOND);
+    hosts.crash(BOB);
+    hosts.run(5 * SECOND);
+    assert_eq!(
+        hosts.dials(ANN),
+        [("ws://bob".into(), false), ("tcp://bob".into(), true)]
+    );
 }

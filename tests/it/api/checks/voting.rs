@@ -52,6 +52,7 @@ fn removal_keeps_the_cutoff_of_a_reader_and_the_largest_json_integer_means_none(
 fn submission_that_is_not_committed_in_ten_seconds_gets_a_pending_receipt() {
     let mut hosts = Hosts::pair();
     let feed = hosts.subscribe(ANN, api::Events::new());
+    let settings = hosts.stored_settings();
     hosts.net.set_disk_stalled(at(BOB), true);
     assert_eq!(hosts.time_to_answer(ANN, admission(CAT)), 10 * SECOND);
     hosts.net.set_disk_stalled(at(BOB), false);
@@ -59,6 +60,11 @@ fn submission_that_is_not_committed_in_ten_seconds_gets_a_pending_receipt() {
     assert_eq!(
         hosts.event_names(ANN, feed, "submission"),
         ["submission_ended"]
+    );
+    assert_eq!(
+        hosts.stored_settings(),
+        settings,
+        "the submission is forgotten"
     );
 }
 
@@ -141,11 +147,7 @@ fn bot_that_accepts_no_links_cannot_invite_despite_its_address() {
 fn restored_voter_refuses_decisions_and_warns_after_45_seconds() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, admission(BOB));
-    hosts.crash(ANN);
-    for mark in StorageItem::restore_marks(&id(ANN)) {
-        hosts.net.overwrite_item(at(ANN), mark);
-    }
-    hosts.start(ANN, Start::Resume);
+    hosts.restore();
     assert_eq!(hosts.time_to_answer(ANN, admission(CAT)), 5 * SECOND);
     let decisions = requests![
         admission(CAT),
@@ -190,4 +192,74 @@ fn outdated_bot_refuses_what_needs_other_members() {
     ];
     hosts.assert_all_fail(BOB, UnsupportedVersion, &requests);
     assert_eq!(hosts.net.now(), started);
+}
+
+#[test]
+fn stop_stores_the_elapsed_part_of_a_voting_period() {
+    let mut hosts = Hosts::pair();
+    hosts.ok(ANN, admission(CAT));
+    hosts.run(20 * SECOND);
+    let remaining = |hosts: &mut Hosts| hosts.ok(ANN, api::GetProposal::new("2")).remaining_ms;
+    let before = remaining(&mut hosts);
+    hosts.ok(ANN, api::Stop::new());
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(remaining(&mut hosts), before);
+}
+
+#[test]
+fn vote_waits_only_for_an_unknown_proposal_with_a_full_id() {
+    let mut hosts = Hosts::pair();
+    hosts.ok(ANN, admission(CAT));
+    let proposals = hosts.ok(ANN, api::ListProposals::new().with_include_closed(true));
+    assert_eq!(proposals[0].remaining_ms, None);
+    let mut unknown = proposals[1].id;
+    unknown.number = 9;
+    for (proposal, seconds) in [(proposals[0].id, 0), (proposals[1].id, 0), (unknown, 10)] {
+        let vote = api::Vote::new(proposal.to_string(), Choice::No);
+        assert_eq!(hosts.time_to_answer(BOB, vote).as_secs(), seconds);
+    }
+}
+
+#[test]
+fn pending_receipt_waits_for_the_first_links_and_names_the_missing_quorum() {
+    let mut hosts = Hosts::pair();
+    hosts.crash(BOB);
+    hosts.start(ANN, Start::Resume);
+    let rejoin = api::Invite::new().with_role(InvitedRole::Rejoin);
+    assert_eq!(hosts.time_to_answer(ANN, rejoin), Duration::ZERO);
+    assert_eq!(hosts.time_to_answer(ANN, admission(CAT)), 10 * SECOND);
+    assert!(
+        hosts
+            .ok(ANN, api::Resign::new())
+            .message
+            .contains("Too few voters")
+    );
+}
+
+#[test]
+fn restored_bot_without_other_members_refuses_a_decision_at_once() {
+    let mut hosts = Hosts::founder();
+    hosts.restore();
+    assert_eq!(hosts.time_to_answer(ANN, admission(BOB)), Duration::ZERO);
+}
+
+#[test]
+fn recovery_ends_the_member_links_with_those_that_do_not_follow() {
+    let mut hosts = Hosts::pair();
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    let checkpoint = hosts
+        .ok(ANN, api::PrepareRecovery::new(vec!["ann".into()]))
+        .checkpoint;
+    hosts.ok(ANN, api::ConfirmCheckpoint::new(checkpoint));
+    assert!(!hosts.ok(ANN, api::GetMember::new("bob")).is_linked);
+    let events = hosts.event_names(ANN, feed, "");
+    assert!(events.contains(&"checkpoint_adopted") && !events.contains(&"member_added"));
+
+    hosts.start(ANN, Start::Resume);
+    let connect = api::Connect::new("bob", "bob");
+    assert_eq!(hosts.error(ANN, connect.clone()).kind, InvalidState);
+    let timeout = hosts.error(ANN, api::Ready::new().with_timeout_ms(1));
+    assert!(timeout.message.contains("another branch"));
+    hosts.crash(BOB);
+    assert_eq!(hosts.error(ANN, connect).kind, Unavailable);
 }

@@ -140,3 +140,23 @@ fn shutdown_starts_no_dial_to_a_fallback() {
     node.input(T0, Input::ShutDown);
     assert_eq!(node.drain(T0).dialled, []);
 }
+
+#[test]
+fn inviter_is_dialled_a_second_after_the_end_of_an_open_link() {
+    let invitation = invite(&mut sole_voter(&[]));
+    let (mut node, link) = restart_with_fallbacks(&invitation);
+    answer(&mut node, invitation.community(), link, 1);
+    assert_eq!(fail(&mut node, link), []);
+    assert_eq!(run_timers(&mut node, at(999)).dialled, []);
+    assert_eq!(run_timers(&mut node, at(1_000)).dialled.len(), 1);
+}
+
+#[test]
+fn list_of_fallbacks_costs_21_tokens() {
+    let invitation = invite(&mut sole_voter(&[]));
+    let (mut node, link) = start(&invitation, Vec::new());
+    let mut inviter = answer(&mut node, invitation.community(), link, 1);
+    let message = contacts(&[id(APPLICANT)]);
+    let is_affordable = |_: &u16| send(&mut node, &mut inviter, &message).paused.is_empty();
+    assert_eq!((0..500).take_while(is_affordable).count(), 10_000 / 21);
+}

@@ -129,3 +129,41 @@ fn timeout_of_ready_says_whether_a_member_has_been_reached() {
     connect(&mut node, 2);
     assert!(timeout(&mut node).contains("still synchronising"));
 }
+
+#[test]
+fn inbound_link_ends_a_begun_handshake_unless_that_would_win_the_tie_break() {
+    let seeds: Vec<u8> = (2..10).collect();
+    for would_win in [false, true] {
+        let seed = *seeds
+            .iter()
+            .find(|seed| (id(1) < id(**seed)) == would_win)
+            .unwrap();
+        let mut node = Host::start(fixed_members(&seeds), 1, 9);
+        let link = dial(&mut node, seed);
+        node.input(T0, Input::Dialled(link, ChannelBinding::None));
+        assert_eq!(
+            connect_at(&mut node, seed, seed, T0).1.closed.is_empty(),
+            would_win
+        );
+    }
+}
+
+#[test]
+fn member_that_has_relayed_a_forgery_is_not_dialled_during_its_penalty() {
+    let mut node = node();
+    let mut peer = connect(&mut node, 2);
+    node.call(T0, connect_request(2)).unwrap();
+    let mut forged = encoded(&author(3, 1).sign(crate::POST_TIME, "", b"x"));
+    *forged.last_mut().unwrap() ^= 1;
+    send(&mut node, &mut peer, &forged);
+    assert_eq!(run_timers(&mut node, at(599_999)).dialled, []);
+    assert_eq!(run_timers(&mut node, at(600_000)).dialled.len(), 1);
+}
+
+#[test]
+fn restricted_link_does_not_wait_for_the_probe_of_a_member_link() {
+    let mut node = linked_founder();
+    let invitation = invite(&mut node);
+    let mut peer = accept(&mut node, 2, LinkKind::Restricted, Some(&invitation));
+    assert!(has_opened(&exchange(&mut node, &mut peer, T0).1));
+}

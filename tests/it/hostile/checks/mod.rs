@@ -3,6 +3,7 @@
 
 mod applicant;
 mod handshakes;
+mod host;
 mod queues;
 mod restricted;
 
@@ -38,14 +39,16 @@ fn run_timers(node: &mut Host, now: Instant) -> Drained {
     node.drain(now)
 }
 
+fn create() -> interbot::Start {
+    interbot::Start::Create {
+        rules: api::Rules::default(),
+        description: String::new(),
+    }
+}
+
 /// Returns a node that is the only voter, in a community with a learner for each of `seeds`.
 fn sole_voter(seeds: &[u8]) -> Host {
-    let mut node = founder_with(|options| {
-        options.start = interbot::Start::Create {
-            rules: api::Rules::default(),
-            description: String::new(),
-        };
-    });
+    let mut node = founder_with(|options| options.start = create());
     for seed in seeds {
         decide(&mut node, api::ProposedChange::admit(id(*seed), None, ""));
     }

@@ -1,7 +1,7 @@
 //! The output queue, the send queues, and what messages cost (P-9 to P-12).
 
 use interbot::internal::protocol::broadcast::{MessageId, PlumtreeMessage};
-use interbot::internal::protocol::data::DataMessage;
+use interbot::internal::protocol::data::{DataMessage, Value};
 use interbot::internal::protocol::heads::HeadMessage;
 use interbot::internal::protocol::membership::ItemId;
 
@@ -95,7 +95,7 @@ fn message_costs_tokens_for_its_size_and_for_the_work_that_it_causes() {
     let membership = |message: MembershipMessage| bytes_of(|out| message.encode(out));
     let heads = |message: HeadMessage| bytes_of(|out| message.encode(out));
     let ids = vec![MessageId::from_signature(&[0; 64]); 64].into();
-    let sync_request = DataMessage::SyncRequest(vec![0; 10_300].into());
+    let blob_request = DataMessage::BlobRequest(vec![Value::Inline(Bytes::new()).hash(); 32]);
     for (message, tokens) in [
         (
             membership(MembershipMessage::Status {
@@ -125,7 +125,7 @@ fn message_costs_tokens_for_its_size_and_for_the_work_that_it_causes() {
             bytes_of(|out| PlumtreeMessage::IHave { ids }.encode(out)),
             9,
         ),
-        (bytes_of(|out| sync_request.encode(out)), 11),
+        (bytes_of(|out| blob_request.encode(out)), 2),
     ] {
         let mut node = founder_with(|it| it.limits.link_message_rate = Rate::new(100, 100));
         let mut peer = link_as(&mut node, 2, LinkKind::Member);

@@ -89,3 +89,60 @@ fn restricted_link_sends_about_one_mebibyte() {
     assert_eq!(reason, Some(CloseReason::Local(CloseCode::Full)));
     assert!((1 << 20..1_100_000).contains(&node.stats().sent_bytes));
 }
+
+#[test]
+fn lingering_link_of_a_removed_member_carries_no_posts_or_data() {
+    let mut node = sole_voter(&[2, 3]);
+    let mut peer = link_as(&mut node, 2, LinkKind::Member);
+    remove(&mut node, 2);
+    node.request(T0, publish_request(b"1"));
+    node.request(T0, api::Put::new("facts", "tea", Json::NULL));
+    let post = author(2, 1).sign(crate::POST_TIME, "", b"x");
+    assert_eq!(send(&mut node, &mut peer, post.message()).sent.len(), 0);
+    assert_eq!(run_timers(&mut node, at(2_000)).sent.len(), 0);
+    assert_eq!(
+        run_timers(&mut node, at(5_000)).reasons(),
+        [CloseReason::Local(CloseCode::Timeout)]
+    );
+}
+
+/// Returns a node with the learners 2 and 3, whose community has moved to the next version.
+fn outdated_node() -> Host {
+    let mut options = Options::default();
+    options.start = create();
+    options.simulate_next_version = true;
+    let mut node = Host::open(options, 1, 9, []).expect("the options are valid");
+    let mut rules = api::Rules::default();
+    rules.protocol_version += 1;
+    let admit = |seed| api::ProposedChange::admit(id(seed), None, "");
+    let changes = [admit(2), admit(3), api::ProposedChange::amend(rules)];
+    let items = changes
+        .map(|change| decide(&mut node, change).written)
+        .concat();
+    Host::open(Options::default(), 1, 9, items).expect("the storage is intact")
+}
+
+#[test]
+fn outdated_node_keeps_only_the_newest_link_of_a_member_and_only_for_five_seconds() {
+    let mut node = outdated_node();
+    assert_eq!(open_restricted(&mut node, 2), []);
+    for seed in [2, 3] {
+        assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
+    }
+
+    let community = node.ledger().unwrap().genesis().community();
+    let config = Arc::new(LinkConfig::new(&identity(2), community));
+    let link = Link::dial(config, T0, [99; 32], ChannelBinding::None, id(1)).into();
+    let mut newest = ScriptedPeer {
+        link,
+        id: node.accept(T0),
+    };
+    assert_eq!(
+        exchange(&mut node, &mut newest, T0).0.reasons(),
+        [CloseReason::Local(CloseCode::Replaced)]
+    );
+    assert_eq!(
+        run_timers(&mut node, at(5_000)).reasons(),
+        [CloseReason::Local(CloseCode::Version); 2]
+    );
+}
