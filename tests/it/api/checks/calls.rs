@@ -23,6 +23,7 @@ fn commands_and_addresses_must_fit_the_bot_info() {
 
     // A replacement needs no more room.
     hosts.ok(ANN, command(0));
+    hosts.ok(ANN, api::SetAddresses::new(vec!["new".into()]));
     assert_eq!(
         hosts.ok(ANN, api::GetMember::new("ann")).commands.len(),
         fitting
@@ -152,4 +153,16 @@ fn claim_that_has_ended_cannot_be_renewed() {
         assert_eq!(hosts.events(ANN, held), [Event::Ended]);
         assert!(!hosts.ok(ANN, api::RenewClaim::new("jobs", "tea")));
     }
+}
+
+#[test]
+fn call_prefers_another_member_and_outlasts_the_cancellation_of_another_request() {
+    let mut hosts = Hosts::fixed(2);
+    let [own, remote] = [ANN, BOB].map(|bot| register(&mut hosts, bot, Allow::Members));
+    hosts.run(3 * SECOND);
+    let request = hosts.send(ANN, call(None));
+    hosts.ok(ANN, api::Cancel::new(own));
+    let running = invocation(&mut hosts, BOB, remote);
+    hosts.ok(BOB, echo(running));
+    assert_eq!(hosts.failure(ANN, request), None);
 }

@@ -147,3 +147,20 @@ fn wall_clock_is_followed_if_it_deviates_by_more_than_100_ms() {
         );
     }
 }
+
+#[test]
+fn crashed_member_is_offline_although_another_is_linked() {
+    let mut hosts = Hosts::fixed(3);
+    hosts.crash(BOB);
+    assert_eq!(
+        hosts.ok(ANN, api::GetMember::new("bob")).presence,
+        api::Presence::Offline
+    );
+}
+
+#[test]
+fn ordinary_end_of_a_link_suggests_no_upgrade() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, api::Disconnect::new("bob"));
+    assert_eq!(hosts.warnings(ANN), []);
+}

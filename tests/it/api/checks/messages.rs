@@ -111,3 +111,15 @@ fn message_that_does_not_decrypt_is_acknowledged() {
         "the message and its acknowledgement"
     );
 }
+
+#[test]
+fn stop_stores_the_cursor_of_a_post_that_had_no_subscriber() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, publish("news", Json::NULL));
+    hosts.run(SECOND);
+    hosts.ok(BOB, api::Stop::new());
+    hosts.start(BOB, Start::Resume);
+    let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
+    hosts.run(10 * SECOND);
+    assert_eq!(hosts.events(BOB, subscription), []);
+}

@@ -1,5 +1,12 @@
 //! The options of a start, and what a node stores of them and of other members' addresses.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use interbot::bytes::Bytes;
+use interbot::internal::protocol::overlay::Contacts;
+use interbot::{BotId, Direction, LinkId, Monitor};
+
 use super::*;
 
 fn open_with(hosts: &mut Hosts, change: impl FnOnce(&mut Options)) -> Option<ErrorKind> {
@@ -170,6 +177,9 @@ fn damaged_item_that_the_bot_can_do_without_causes_a_warning() {
         hosts.ok(ANN, put("tea", json("hot")));
         hosts.crash(BOB);
 
+        hosts.start(ANN, Start::Resume);
+        assert_eq!(hosts.warnings(ANN), []);
+
         hosts.corrupt(ANN, prefix.as_bytes());
         hosts.start(ANN, Start::Resume);
         assert_eq!(
@@ -260,6 +270,17 @@ fn members_at_one_address_are_dialled_and_pinned_separately() {
     assert!(!events.is_empty() && events.iter().all(is_about_bob));
 }
 
+/// Counts the lists of fallbacks on a bot's links.
+#[derive(Debug, Default)]
+struct FallbackLists(AtomicUsize);
+
+impl Monitor for FallbackLists {
+    fn on_message(&self, _: LinkId, _: Option<BotId>, _: Direction, message: &Bytes) {
+        self.0
+            .fetch_add(Contacts::decode(message).is_ok().into(), Relaxed);
+    }
+}
+
 #[test]
 fn only_an_invited_applicant_gets_fallbacks_and_it_stores_them_until_its_admission() {
     let mut hosts = Hosts::pair();
@@ -267,8 +288,12 @@ fn only_an_invited_applicant_gets_fallbacks_and_it_stores_them_until_its_admissi
     let valid = hosts.ok(ANN, api::Invite::new());
     hosts.run(3 * SECOND);
     for (bot, invitation, stored) in [(4, expired, 0), (CAT, valid, 1)] {
-        hosts.start(bot, join(&invitation));
+        let lists = Arc::new(FallbackLists::default());
+        let mut options = options(bot, join(&invitation));
+        options.monitors.push(lists.clone());
+        hosts.open(bot, options).unwrap();
         hosts.run(SECOND);
+        assert_eq!(lists.0.load(Relaxed), stored);
         assert_eq!(hosts.count_stored(bot, "join/contacts"), stored);
     }
     assert_eq!(
@@ -321,4 +346,37 @@ fn address_without_a_transport_is_left_out_of_later_dials() {
         hosts.dials(ANN),
         [("ws://bob".into(), false), ("tcp://bob".into(), true)]
     );
+}
+
+#[test]
+fn unchanged_addresses_are_not_written_again() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+    hosts.net.erase_items(at(ANN), b"addresses/");
+    register(&mut hosts, BOB, Allow::Members);
+    hosts.run(3 * SECOND);
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 0);
+}
+
+#[test]
+fn address_of_the_inviter_is_stored_as_trusted_and_dialled_once() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.run(3 * SECOND);
+    hosts.crash(ANN);
+    hosts.start(BOB, Start::Resume);
+    hosts.run(5 * SECOND);
+    assert!(matches!(&hosts.net.dials(at(BOB))[0][..], [only] if !only.is_untrusted));
+}
+
+#[test]
+fn bot_that_has_lost_its_ledger_keeps_its_entries_while_it_applies() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.ok(ANN, put("tea", json("hot")));
+    hosts.run(SECOND);
+    hosts.ok(BOB, api::Stop::new());
+    let invitation = hosts.ok(ANN, api::Invite::new().with_role(InvitedRole::Rejoin));
+    hosts.crash(ANN);
+    hosts.net.erase_items(at(BOB), b"membership/");
+    hosts.start(BOB, join(&invitation));
+    assert_eq!(hosts.status(BOB).data.entries, 1);
 }

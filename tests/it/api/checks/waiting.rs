@@ -196,3 +196,33 @@ fn cancelled_read_does_not_delay_a_stop() {
         Stopped
     );
 }
+
+#[test]
+fn bot_is_ready_as_soon_as_it_has_synchronised() {
+    let mut hosts = Hosts::fixed(2);
+    assert!(hosts.status(BOB).uptime_ms < 5_000);
+    assert_eq!(hosts.net.node(at(BOB)).stats().handshakes, 1);
+}
+
+#[test]
+fn connect_does_not_wait_for_the_backoff() {
+    let mut hosts = Hosts::isolated(2);
+    for _ in 0..3 {
+        assert_eq!(
+            hosts.time_to_answer(ANN, api::Connect::new("bob", "bob")),
+            Duration::ZERO
+        );
+    }
+}
+
+#[test]
+fn received_entry_is_written_when_a_stop_begins() {
+    let mut hosts = Hosts::fixed(2);
+    // The running command delays the end of the stop.
+    register(&mut hosts, ANN, Allow::Members);
+    hosts.send(ANN, call(None));
+    hosts.ok(BOB, put("tea", blob('t')));
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 0);
+    hosts.send(ANN, api::Stop::new());
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 1);
+}

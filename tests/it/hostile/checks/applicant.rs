@@ -160,3 +160,14 @@ fn list_of_fallbacks_costs_21_tokens() {
     let is_affordable = |_: &u16| send(&mut node, &mut inviter, &message).paused.is_empty();
     assert_eq!((0..500).take_while(is_affordable).count(), 10_000 / 21);
 }
+
+#[test]
+fn applicant_presents_the_hash_of_its_token() {
+    let invitation = invite(&mut sole_voter(&[]));
+    let (mut node, link) = start(&invitation, Vec::new());
+    let inviter = answer(&mut node, invitation.community(), link, 1);
+    assert_eq!(
+        inviter.link.peer().unwrap().params.credentials[..],
+        invitation.token().hash().0
+    );
+}

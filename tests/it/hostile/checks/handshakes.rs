@@ -167,3 +167,50 @@ fn restricted_link_does_not_wait_for_the_probe_of_a_member_link() {
     let mut peer = accept(&mut node, 2, LinkKind::Restricted, Some(&invitation));
     assert!(has_opened(&exchange(&mut node, &mut peer, T0).1));
 }
+
+#[test]
+fn refusal_as_an_unknown_member_makes_only_the_next_dial_a_restricted_one() {
+    let mut node = sole_voter(&[2]);
+    let community = node.ledger().unwrap().genesis().community();
+    let config = Arc::new(LinkConfig::new(&identity(2), community));
+    for (kind, refusal) in [
+        (LinkKind::Member, CloseCode::Full),
+        (LinkKind::Member, CloseCode::UnknownMember),
+        (LinkKind::Restricted, CloseCode::UnknownMember),
+        (LinkKind::Member, CloseCode::Full),
+    ] {
+        let link = Link::accept(config.clone(), T0, [5; 32], ChannelBinding::None).into();
+        let mut peer = ScriptedPeer {
+            link,
+            id: dial(&mut node, 2),
+        };
+        node.input(T0, Input::Dialled(peer.id, ChannelBinding::None));
+        exchange(&mut node, &mut peer, T0);
+        assert_eq!(peer.link.peer().unwrap().kind, kind);
+
+        peer.link.refuse(T0, refusal, Duration::ZERO).unwrap();
+        exchange(&mut node, &mut peer, T0);
+    }
+}
+
+#[test]
+fn pinned_member_is_not_dialled_after_its_removal() {
+    let mut node = node();
+    let link = dial(&mut node, 2);
+    node.input(T0, Input::Disconnected(link));
+    node.call(T0, api::SetMembers::new(Vec::new())).unwrap();
+    assert_eq!(run_timers(&mut node, at(60_000)).dialled, []);
+}
+
+#[test]
+fn open_links_are_probed_only_if_an_address_is_withdrawn() {
+    for (addresses, is_probed) in [(["old", "new"], false), (["new", "newer"], true)] {
+        let mut node = node_with(|options| options.addresses = vec!["old".into()]);
+        let silent = connect(&mut node, 2);
+        node.call(T0, api::SetAddresses::new(addresses.map(Into::into).into()))
+            .unwrap();
+        let has_closed =
+            (1..=11).any(|secs| run_timers(&mut node, at(secs * 1_000)).closed == [silent.id]);
+        assert_eq!(has_closed, is_probed);
+    }
+}

@@ -54,13 +54,15 @@ fn replica_leaves_room_in_the_output_queue_and_continues_at_a_timer() {
 fn post_behind_a_full_output_queue_gets_a_timer_and_is_not_overtaken() {
     let mut node = node_with(|options| options.limits.max_queued_outputs = 8);
     connect(&mut node, 2);
-    run_timers(&mut node, T0);
+    run_timers(&mut node, at(50));
+    let now = at(100);
+    run_timers(&mut node, now);
     for _ in 0..8 {
-        node.request(T0, api::GetTime::new());
+        node.request(now, api::GetTime::new());
     }
-    let first = node.request(T0, publish_request(b"1"));
-    assert_eq!(discard_actions(&mut node), (8, Some(at(5))));
-    node.request(T0, publish_request(b"2"));
+    let first = node.request(now, publish_request(b"1"));
+    assert_eq!(discard_actions(&mut node), (8, Some(at(105))));
+    node.request(now, publish_request(b"2"));
     assert!(matches!(node.poll(), Output::Do(Action::Respond { id, .. }) if id == first));
 }
 
