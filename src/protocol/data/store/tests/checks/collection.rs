@@ -267,3 +267,114 @@ fn bot_at_its_quota_can_neither_reuse_a_spare_entry_nor_hide_a_value() {
     assert_eq!(store.write(T0, TOPICS, "a", inline("z"), None), error);
     assert_eq!(store.delete(T0, TOPICS, "a"), error);
 }
+
+#[test]
+fn increment_that_needs_a_new_shard_counts_against_the_quota() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_old_shards(&mut store, 4, 1);
+    assert_eq!(
+        store.increment(T0, KARMA, "a", 1),
+        Err(WriteError::EntryQuotaExceeded(4))
+    );
+}
+
+#[test]
+fn counter_is_not_folded_in_a_full_tree() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_old_shards(&mut store, 8, 1);
+    store.fold_counters(T0);
+    assert_eq!(announced(&mut store), []);
+}
+
+#[test]
+fn folded_shards_are_spare_and_not_folded_again() {
+    let mut store = store(1);
+    add_old_shards(&mut store, 2, 1);
+    for run in 3..6 {
+        receive(&mut store, 1, run, KARMA, "a", shard(100 + run, 1));
+        store.fold_counters(T0);
+        assert_eq!(store.counter(KARMA, "a"), run as i64);
+        assert_eq!(store.counted_usage().entries, 2);
+        assert_consistent(&store);
+    }
+}
+
+#[test]
+fn many_counters_are_folded_in_steps() {
+    let mut store = store(1);
+    for key in 0..=STEP_ENTRIES {
+        for run in 1..=3 {
+            receive(
+                &mut store,
+                1,
+                run,
+                KARMA,
+                &format!("{key}"),
+                shard(100 + run, 1),
+            );
+        }
+    }
+    store.set_synchronised();
+    for (ms, bases) in [(249, STEP_ENTRIES), (1, 1)] {
+        store.add_running_time(Duration::from_millis(ms));
+        store.handle_timeout(T0);
+        assert_eq!(announced(&mut store).len(), bases);
+    }
+}
+
+#[test]
+fn step_spares_the_entries_above_the_planned_floor() {
+    let mut store = synchronised_store(1);
+    add_tombstones(&mut store, T0, 0..1);
+    for key in 0..STEP_ENTRIES {
+        receive(&mut store, 1, 9, NOTES, &format!("{key}"), some_inline("x"));
+    }
+    store.set_policy(T0, policy(&[1, 2]));
+    run_for_days(&mut store, 31, T0);
+    assert_eq!(store.index.floor(&id(1)).time(), T0);
+}
+
+#[test]
+fn overwritten_value_is_no_garbage_because_of_an_older_deletion() {
+    let mut store = synchronised_store(1);
+    receive(&mut store, 3, 0, TOPICS, "a", None);
+    put(&mut store, after(1), TOPICS, "a", "x");
+    receive(&mut store, 2, 2, TOPICS, "a", some_inline("y"));
+    run_for_days(&mut store, 100, T0);
+    assert!(!has_collected(&store));
+}
+
+#[test]
+fn member_holds_only_the_deletions_that_hide_its_live_entries() {
+    for (ms, value) in [(1, None), (9, some_inline("later"))] {
+        let mut store = store(1);
+        receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+        store
+            .write(after(2), TOPICS, "a", inline("y"), Some(after(3)))
+            .unwrap();
+        assert_eq!(store.held_usage().count(), 0);
+        store.handle_timeout(after(3));
+        assert_eq!(store.held_usage().count(), 1);
+        merge_at(
+            &mut store,
+            after(9),
+            &[signed_at(2, after(ms), TOPICS, "a", &value)],
+        );
+        assert_eq!(store.held_usage().count(), 0);
+    }
+}
+
+#[test]
+fn renewal_does_not_make_a_spare_deletion_count() {
+    let mut store = store(1);
+    receive(&mut store, 1, 1, TOPICS, "a", None);
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+    merge_at(
+        &mut store,
+        T0,
+        &[renewed(1, [date(2), date(1)], None, (TOPICS, "a"), &None)],
+    );
+    assert_eq!(store.counted_usage().entries, 0);
+}

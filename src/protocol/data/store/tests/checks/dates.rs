@@ -233,3 +233,46 @@ fn earlier_roots_are_unknown_after_a_policy_has_moved_entries() {
         assert_eq!(store.root_at(date(newest)), Some(store.root()));
     }
 }
+
+#[test]
+fn future_value_of_another_author_does_not_block_a_per_author_write() {
+    let mut store = store(1);
+    receive(&mut store, 2, DAY, NOTES, "a", some_inline("x"));
+    put(&mut store, T0, NOTES, "a", "y");
+}
+
+#[test]
+fn rival_from_a_fast_clock_does_not_disturb_the_order_of_other_writes() {
+    let mut store = store(1);
+    receive(&mut store, 2, 9 * MINUTE, TOPICS, "b", None);
+    let [first, _, last] = ["a", "b", "c"].map(|key| put(&mut store, T0, TOPICS, key, "x"));
+    assert!(first.since() < last.since());
+}
+
+#[test]
+fn import_is_not_dated_after_its_version() {
+    let since = Some(EntryVersion(date(0).0 + 9));
+    let signed = store(1)
+        .write_dated(T0, NOTES, "a", inline("x"), None, since)
+        .unwrap();
+    assert_eq!(signed.since(), signed.version());
+}
+
+#[test]
+fn future_entry_from_a_backup_is_not_renewed_like_a_new_write() {
+    let mut store = store(1);
+    receive(&mut store, 1, DAY, TOPICS, "a", some_inline("x"));
+    put(&mut store, T0, TOPICS, "b", "x");
+    merge_at(
+        &mut store,
+        T0,
+        &[renewed(
+            1,
+            [date(DAY + 1), date(0)],
+            None,
+            (TOPICS, "a"),
+            &None,
+        )],
+    );
+    assert_eq!(store.get(T0, TOPICS, None, "a"), None);
+}

@@ -290,3 +290,80 @@ fn lost_blobs_leave_the_tree_and_the_history_and_uncover_an_earlier_value() {
     assert_eq!(store.get(T0, TOPICS, None, "0").unwrap().value, values[0]);
     assert_eq!(store.blob_refs.iter().count(), 1);
 }
+
+#[test]
+fn start_rebuilds_visibility_timers_notes_and_the_next_row() {
+    let mut store = store(1);
+    for key in ["a", "b", "c", "d"] {
+        put(&mut store, T0, TOPICS, key, "x");
+        receive(&mut store, 2, MINUTE, TOPICS, key, some_inline("y"));
+    }
+    for (ms, key, value) in [
+        (1, "a", shard(7, 1)),
+        (2, "a", None),
+        (1, "b", shard(7, 1)),
+        (2, "b", shard(0, 1)),
+    ] {
+        receive(&mut store, 2, ms, KARMA, key, value);
+    }
+    receive(&mut store, 2, 0, NOTES, "deleted", None);
+    store
+        .write(T0, NOTES, "a", inline("x"), Some(after(DAY)))
+        .unwrap();
+
+    let mut disk = disk_of(&mut store);
+    disk.items.retain(|key, _| !key.starts_with(b"data/note/"));
+    let restarted = disk.restart(T0, everyone());
+    assert_consistent(&restarted);
+    assert_eq!(restarted.wake_at(), Some(after(DAY)));
+    assert_eq!(restarted.next_row, store.next_row);
+}
+
+#[test]
+fn history_lists_the_selected_key_and_author_newest_first() {
+    let mut store = store(1);
+    // The history has a minimum size, however small the quota is.
+    set_quota(&mut store, Quota::new(1, 200));
+    for ms in 0..5 {
+        write_keys(&mut store, 2, ms, &None);
+        receive(&mut store, 2, ms, TOPICS, "0", None);
+    }
+    store.read_history(7, TOPICS, Some(id(4)), "0");
+    let entries = [4, 3, 2, 1, 0]
+        .map(|ms| signed_at(4, after(ms), TOPICS, "0", &None))
+        .into();
+    assert_eq!(
+        events(&mut store),
+        [StoreEvent::History { ticket: 7, entries }]
+    );
+}
+
+#[test]
+fn past_omits_a_value_that_had_expired() {
+    let mut store = store(1);
+    store
+        .write(T0, NOTES, "a", inline("x"), Some(after(1)))
+        .unwrap();
+    for (ms, values) in [(0, 1), (1, 0)] {
+        store.read_past(7, past(NOTES, "", ms));
+        assert!(
+            matches!(&events(&mut store)[..], [StoreEvent::Past { keys, .. }] if keys[0].entries.len() == values)
+        );
+    }
+}
+
+#[test]
+fn entry_does_not_return_if_it_is_replaced_or_loses_its_blob_during_the_search() {
+    let (mut store, mut disk) = paged();
+    receive(&mut store, 2, 0, NOTES, "a", some_inline("x"));
+    receive(&mut store, 2, 0, NOTES, "b", Value::from_bytes(&[0; 2_000]));
+    store.set_policy(T0, policy(&[1, 4]));
+    assert_consistent(&store);
+    disk.run(&mut store);
+
+    store.set_policy(T0, everyone());
+    receive(&mut store, 2, 1, NOTES, "a", None);
+    store.discard_blobs(|_| true);
+    disk.run(&mut store);
+    assert_eq!(store.scan(T0, NOTES, "", None).count(), 0);
+}

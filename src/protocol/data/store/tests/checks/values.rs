@@ -92,3 +92,63 @@ fn author_without_a_marker_has_no_floor() {
         &[signed_at(2, UnixMillis(0), NOTES, "a", &None)],
     );
 }
+
+#[test]
+fn replaced_entry_makes_room_only_once() {
+    let mut store = store(1);
+    receive(&mut store, 2, 0, NOTES, "a", some_inline("x"));
+    let size = store.index.total_usage(&id(2)).bytes;
+    set_quota(&mut store, Quota::new(100, size));
+    receive(&mut store, 2, 9, NOTES, "b", some_inline("x"));
+    assert_eq!(
+        store.merge(
+            T0,
+            &signed_at(2, after(1), NOTES, "a", &some_inline("longer"))
+        ),
+        MergeOutcome::Rejected(RejectReason::OverQuota)
+    );
+}
+
+#[test]
+fn overwritten_value_leaves_no_timer() {
+    let mut store = store(1);
+    for expiry in [Some(after(1)), None] {
+        store.write(T0, NOTES, "a", inline("x"), expiry).unwrap();
+        assert_eq!(store.index.next_expiry(), expiry);
+    }
+}
+
+#[test]
+fn sum_saturates_below_zero() {
+    let mut store = store(1);
+    for author in [2, 3] {
+        receive(&mut store, author, 0, KARMA, "a", shard(7, i64::MIN));
+    }
+    assert_eq!(store.counter(KARMA, "a"), i64::MIN);
+}
+
+#[test]
+fn repair_removes_and_reports_only_the_affected_value() {
+    let repairs: [fn(&mut EntryStore); 3] = [
+        |store| _ = store.discard_blobs(|_| true),
+        |store| _ = store.redate(T0),
+        |store| store.set_policy(T0, policy(&[1])),
+    ];
+    for repair in repairs {
+        let mut store = store(1);
+        put(&mut store, T0, NOTES, "kept", "x");
+        receive(
+            &mut store,
+            2,
+            DAY,
+            NOTES,
+            "a",
+            Value::from_bytes(&[0; 2_000]),
+        );
+        drain(&mut store);
+        repair(&mut store);
+        let events = Disk::default().run(&mut store);
+        assert!(matches!(&events[0], StoreEvent::Changed(change) if change.key == "a"));
+        assert_eq!(store.len(), 1);
+    }
+}
