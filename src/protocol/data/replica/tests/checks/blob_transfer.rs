@@ -231,3 +231,18 @@ fn server_limits_its_queue_and_the_fragments_of_a_message() {
     let full = Some(DataMessage::Blobs(vec![fragment(absent, 0, 0); 64]));
     assert_limit(64, || server.next() == full);
 }
+
+#[test]
+fn blob_that_is_offered_again_is_not_requested_twice() {
+    let mut bot = Fetching::new();
+    let blob = numbered_blob(0, 2_000);
+    for (ms, requests) in [(0, 1), (1, 0), (5_000, 0)] {
+        bot.fetchers.take_waiting(&blob.hash);
+        bot.offer(ANN, blob);
+        assert_eq!(bot.requests(ms, ANN).len(), requests);
+    }
+    assert_eq!(
+        [29_999, 30_000].map(|ms| bot.fetchers.take_overdue(at(ms)).len()),
+        [0, 1]
+    );
+}

@@ -1,10 +1,10 @@
 //! How one replica connects its parts. The tests play the neighbours and the storage.
 
 use super::*;
-use crate::protocol::data::RemovalCutoff;
 use crate::protocol::data::replica::query_routing::is_sampled;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::{self, SyncReply};
+use crate::protocol::data::{Governance, RemovalCutoff};
 use crate::wire::Codec;
 
 const DROPPED: Result<(), DataMessageError> = Err(DataMessageError::Dropped);
@@ -736,4 +736,319 @@ fn sole_member_trusts_itself_after_an_hour_unless_it_was_restored() {
         bot.replica.set_clock_offset(Some(0), true);
         assert!(!bot.replica.doubts_clock());
     }
+}
+
+#[test]
+fn garbage_is_collected_once_the_bot_is_confirmed_or_alone() {
+    for (mut bot, is_collected) in [
+        (Bot::synchronised(), true),
+        (Bot::restore(1, Vec::new()), true),
+        (Bot::linked(), false),
+    ] {
+        bot.replica
+            .put(bot.now, NOTES, "a", zeros(1), None)
+            .unwrap();
+        bot.replica.delete(bot.now, NOTES, "a").unwrap();
+        bot.wait_until(1_000 * HOUR);
+        let entry = bot
+            .replica
+            .store()
+            .provenance(bot.now.wall, NOTES, None, "a");
+        assert_eq!(entry.is_none(), is_collected);
+    }
+}
+
+#[test]
+fn idle_bot_sleeps_and_emits_nothing() {
+    let mut bot = Bot::restore(1, Vec::new());
+    let state = DataEvent::State(SyncState::Synchronised { confirmations: 0 });
+    assert!(bot.actions().contains(&DataAction::Notify(state)));
+    bot.wait_until(HOUR);
+    assert_eq!(bot.actions(), []);
+    assert_eq!(bot.replica.wake_at(), at(HOUR + 60_000));
+}
+
+#[test]
+fn quotas_are_not_compared_if_voters_decide_them() {
+    let mut bot = Bot::linked();
+    let governance = Governance::Voted {
+        voting_period: Duration::ZERO,
+    };
+    bot.replica.set_policy(
+        bot.now,
+        DataPolicy {
+            governance,
+            ..policy(4)
+        },
+    );
+    bot.receive(ANN, DataMessage::Quota(Quota::new(1, 1)))
+        .unwrap();
+    assert_eq!(bot.actions(), []);
+    assert_eq!(bot.replica.quota_message(), None);
+}
+
+#[test]
+fn two_unknown_roots_are_no_match() {
+    let mut bot = Bot::synchronised();
+    bot.receive(ANN, push_of(&entry(3, 9_000, "a", b"")))
+        .unwrap();
+    bot.receive(ANN, push_of(&entry(1, 9_000, "a", b"")))
+        .unwrap();
+    // The removal makes the earlier roots unknown.
+    bot.replica.set_policy(bot.now, policy(3));
+    bot.receive(
+        ANN,
+        DataMessage::Backlog(RootSummary {
+            root: None,
+            ..SUMMARY
+        }),
+    )
+    .unwrap();
+    assert_eq!(bot.session_link(), Some(ANN));
+}
+
+// ---- Blobs ----
+
+#[test]
+fn attached_blob_must_have_the_declared_length() {
+    let mut signed = entry(3, 0, "a", &zeros(2_000)).bytes().to_vec();
+    // The hash and the signature follow the length.
+    let last_byte = signed.len() - 32 - 64 - 1;
+    signed[last_byte] ^= 1;
+    let message = DataMessage::Entry {
+        signed: signed.into(),
+        value: zeros(2_000),
+    };
+    assert_eq!(Bot::linked().receive(ANN, message), MALFORMED);
+}
+
+#[test]
+fn damaged_blob_costs_only_its_entry_and_starts_a_round_if_it_has_one() {
+    for is_referenced in [true, false] {
+        let mut bot = Bot::synchronised();
+        let replica = &mut bot.replica;
+        for (key, len) in [("a", 2_000), ("b", 3_000)] {
+            replica.put(bot.now, NOTES, key, zeros(len), None).unwrap();
+        }
+        if !is_referenced {
+            replica.delete(bot.now, NOTES, "a").unwrap();
+            replica.purge_history(bot.now, 7, id(0));
+        }
+        let hash = blob_of_zeros(2_000).hash;
+        let key = replica.blobs.storage_key(&hash).unwrap();
+        replica.load_blob(bot.now, hash);
+        replica.handle_loaded(bot.now, &key, None);
+        assert_eq!(
+            replica.store().scan(bot.now.wall, NOTES, "", None).count(),
+            1
+        );
+        assert_eq!(bot.is_synchronised(), !is_referenced);
+    }
+}
+
+#[test]
+fn blob_of_a_refused_entry_is_not_requested() {
+    let mut bot = Bot::linked();
+    assert_eq!(
+        bot.receive(ANN, push_of(&entry(3, HOUR, "a", &zeros(2_000)))),
+        DROPPED
+    );
+    assert_eq!(bot.sent(ANN), []);
+}
+
+#[test]
+fn synced_entry_that_does_not_get_its_blob_is_named_in_a_divergence() {
+    let obstacles: [fn(&mut Bot); 3] = [
+        // The request times out.
+        |_| (),
+        |bot| bot.await_blobs(8_192),
+        |bot| {
+            let shorter = BlobRef {
+                length: 1_999,
+                ..blob_of_zeros(2_000)
+            };
+            bot.replica
+                .blobs
+                .store(shorter, &zeros(1_999), &mut bot.replica.out);
+        },
+    ];
+    for obstacle in obstacles {
+        let mut bot = Bot::linked();
+        obstacle(&mut bot);
+        let signed = entry(3, 0, "a", &zeros(2_000));
+        let entry = bot.replica.store.tree_entry(&signed);
+        let payload = signed.bytes().clone();
+        bot.replica
+            .receive_synced(
+                ANN,
+                &[sync::ReceivedEntry { entry, payload }],
+                EntryOrigin::Upload,
+            )
+            .unwrap();
+        for ms in [0, 30_000] {
+            bot.wait_until(ms);
+        }
+
+        bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+        let neighbours = &mut bot.replica.neighbours;
+        for _ in 0..2 {
+            neighbours.on_session_ended(at(HOUR), ANN, Diverged, 0);
+        }
+        let divergence = neighbours.pop_divergence(at(HOUR), || Root([0; 32]));
+        assert_eq!(divergence.unwrap().first_rejected, Some(entry.key));
+    }
+}
+
+// ---- Catching up ----
+
+/// Returns a bot that has lost its confirmation, and starts a round in a few seconds.
+fn unconfirmed() -> Bot {
+    let mut bot = Bot::synchronised();
+    bot.replica
+        .round
+        .mark_unsynchronised(bot.now.instant, &mut bot.replica.random);
+    bot
+}
+
+#[test]
+fn bot_claims_to_be_catching_up_only_if_a_round_is_about_to_confirm_it() {
+    for (mut bot, has_round, is_catching_up) in [
+        (Bot::linked(), false, true),
+        (unconfirmed(), false, false),
+        (unconfirmed(), true, true),
+        (Bot::synchronised(), true, false),
+    ] {
+        if has_round {
+            bot.replica.sync(bot.now);
+        }
+        bot.replica.send_status(ANN);
+        assert!(
+            matches!(bot.sent(ANN).pop(), Some(DataMessage::Status(sent)) if sent.is_synchronised != is_catching_up)
+        );
+    }
+}
+
+#[test]
+fn converged_session_of_either_side_starts_the_round_at_once() {
+    for is_served in [false, true] {
+        let mut bot = unconfirmed();
+        if is_served {
+            bot.receive(ANN, comparison()).unwrap();
+        }
+        let status = DataMessage::Status(bot.summary());
+        bot.receive(ANN, status).unwrap();
+        assert_eq!(bot.replica.round.is_querying(), is_served);
+    }
+    for (author, state) in [(3, SyncState::Querying), (9, SyncState::Confirming)] {
+        let mut bot = unconfirmed();
+        bot.fetch(&[entry(author, 1, "a", b"")]);
+        assert_eq!(bot.replica.state(), state);
+    }
+}
+
+#[test]
+fn report_says_whether_its_date_precedes_settled_entries() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    for (ms, is_settled) in [(1, false), (8_000, true)] {
+        bot.wait_until(ms);
+        bot.receive(ANN, DataMessage::RootQuery(query(1, ms)))
+            .unwrap();
+        assert!(
+            matches!(bot.sent(ANN)[..], [DataMessage::RootReport(sent)] if sent.summary.has_newer_entries == is_settled)
+        );
+    }
+}
+
+#[test]
+fn differing_status_of_a_smaller_id_is_answered_unless_it_is_catching_up() {
+    for is_synchronised in [true, false] {
+        let mut bot = Bot::synchronised();
+        let link = LinkId(3);
+        bot.replica
+            .handle_link_up(bot.now, link, BotId::from_bytes_unchecked([0; 32]));
+        bot.sent(link);
+        for _ in 0..2 {
+            bot.receive(
+                link,
+                DataMessage::Status(RootSummary {
+                    is_synchronised,
+                    ..SUMMARY
+                }),
+            )
+            .unwrap();
+        }
+        assert_eq!(bot.sent(link).len(), usize::from(is_synchronised));
+    }
+}
+
+#[test]
+fn round_starts_one_session_without_waiting_for_reports() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    bot.discard_output();
+    for (ms, has_requests) in [(1, true), (2, false), (5_000, false)] {
+        bot.wait_until(ms);
+        assert_eq!(!bot.sent(ANN).is_empty(), has_requests);
+    }
+}
+
+#[test]
+fn round_is_held_up_for_a_minute_by_a_neighbour_that_fetches_from_this_bot() {
+    let mut bot = Bot::linked();
+    bot.receive(BOB, push_of(&note("a"))).unwrap();
+    bot.receive(
+        ANN,
+        DataMessage::Status(RootSummary {
+            entries: 0,
+            ..SUMMARY
+        }),
+    )
+    .unwrap();
+    for (ms, is_waiting) in [(5_000, true), (59_000, true), (60_000, false)] {
+        bot.now = now(ms);
+        bot.receive(ANN, comparison()).unwrap();
+        assert_eq!(bot.replica.round.is_querying(), is_waiting);
+    }
+}
+
+#[test]
+fn round_settles_for_one_confirmation_and_reports_what_it_has_merged() {
+    let mut bot = Bot::linked();
+    let status = DataMessage::Status(bot.summary());
+    for _ in 0..2 {
+        bot.receive(BOB, status.clone()).unwrap();
+    }
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    for (ms, is_synchronised) in [(5_000, false), (8_000, false), (13_000, true)] {
+        bot.wait_until(ms);
+        assert_eq!(bot.is_synchronised(), is_synchronised);
+    }
+    let report = MergeReport {
+        rejected: 1,
+        ..MergeReport::default()
+    };
+    assert!(
+        bot.actions()
+            .contains(&DataAction::Notify(DataEvent::Merged(report)))
+    );
+}
+
+#[test]
+fn session_that_uploads_does_not_fetch_a_future_entry_twice() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    bot.fetch(&[entry(3, HOUR, "b", b"")]);
+    assert_eq!(bot.replica.report.future, 1);
+}
+
+#[test]
+fn long_session_reports_its_progress() {
+    let mut bot = Bot::linked();
+    bot.fetch(&Vec::from_iter(
+        (0..1_200).map(|key| note(&key.to_string())),
+    ));
+    let is_progress =
+        |action: &DataAction| matches!(action, DataAction::Notify(DataEvent::Progress { .. }));
+    assert!(bot.actions().iter().any(is_progress));
 }
