@@ -58,6 +58,8 @@ fn empty_posts_count_towards_the_limit_of_those_that_await_storage() {
         insert(&mut bot, 0, renumbered(&first, seq));
     }
     assert!(bot.reorder.is_full());
+    posts_and_gaps(&mut bot);
+    assert!(!bot.reorder.is_full());
 }
 
 #[test]
@@ -85,7 +87,7 @@ fn gaps_are_merged_neither_across_authors_nor_into_a_batch() {
 #[test]
 fn reported_posts_become_a_gap_only_if_they_are_overdue_and_none_is_arriving() {
     let mut bot = sequencer(0, &[]);
-    for (author, seq, age) in [(1, 1, 140), (2, 5, 140), (3, 7, 140), (4, 9, 0)] {
+    for (author, seq, age) in [(5, 2, 0), (1, 1, 140), (2, 5, 140), (3, 7, 140), (4, 2, 0)] {
         bot.reorder
             .await_reported(at(0), post(author, seq, 0).id(), Duration::from_secs(age));
     }
@@ -96,7 +98,7 @@ fn reported_posts_become_a_gap_only_if_they_are_overdue_and_none_is_arriving() {
         (20, &[-1, 2]),
         (29, &[]),
         (30, &[-3]),
-        (150, &[-9]),
+        (150, &[-2, -2]),
     ] {
         bot.reorder.handle_timeout(at(second));
         assert_eq!(posts_and_gaps(&mut bot), expected, "at {second} s");

@@ -449,3 +449,13 @@ fn only_marked_posts_are_flooded_and_the_limit_of_a_removed_member_is_forgotten(
         bot.set_members(Arc::default());
     }
 }
+
+#[test]
+fn posts_are_counted_anew_only_in_a_greater_incarnation() {
+    let mut ann = sequencer(1, &[]);
+    for (incarnation, expected) in [(1, (1, 1)), (1, (1, 2)), (0, (1, 3)), (2, (2, 1))] {
+        ann.raise_incarnation(incarnation);
+        let post = ann.sign(TIME, "", b"");
+        assert_eq!((post.id().incarnation, post.index()), expected);
+    }
+}

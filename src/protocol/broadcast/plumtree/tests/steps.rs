@@ -468,3 +468,30 @@ fn cache_limits_the_number_of_small_messages() {
         [false, true]
     );
 }
+
+#[test]
+fn full_cache_keeps_only_the_ids_of_its_oldest_messages() {
+    let mut plumtree = Plumtree::default();
+    let big = Bytes::from(vec![0; 1 << 20]);
+    for number in 1..=6 {
+        plumtree.broadcast(ms(0), None, message_id(number), &big);
+    }
+    plumtree.handle_link_up(ms(0), ANN, RTT);
+    assert_eq!(actions(&mut plumtree), [send(ANN, ihave(&[3, 4, 5, 6]))]);
+    assert!(plumtree.is_cached(message_id(1)));
+}
+
+#[test]
+fn first_announcer_is_asked_first_and_only_for_what_is_still_missing() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    for (at, number) in [(0, 1), (10, 2)] {
+        for link in [BOB, ANN] {
+            plumtree.handle_message(ms(at), link, ihave(&[number]));
+        }
+    }
+    broadcast(&mut plumtree, 10, Some(BOB), 1);
+    assert_eq!(plumtree.wake_at(), Some(ms(210)));
+    plumtree.handle_timeout(ms(210));
+    assert_eq!(actions(&mut plumtree), [send(BOB, graft(0, &[2]))]);
+    assert_eq!(plumtree.wake_at(), Some(ms(410)));
+}

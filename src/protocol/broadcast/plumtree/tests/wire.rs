@@ -67,3 +67,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn control_message_with_a_trailing_byte_is_rejected() {
+    let mut out = bytes::BytesMut::new();
+    PlumtreeMessage::Prune {
+        version: ModeVersion(1),
+    }
+    .encode(&mut out);
+    out.extend_from_slice(&[0]);
+    assert!(PlumtreeMessage::decode(&out).is_err());
+}
