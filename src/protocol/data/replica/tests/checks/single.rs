@@ -158,8 +158,8 @@ impl Bot {
         }
     }
 
-    /// Starts a session with Ann, who has `entries`, and responds to its requests. Returns the other
-    /// messages to Ann.
+    /// Starts a session with Ann, who has `entries`, and responds to its requests. Returns the
+    /// other messages to Ann.
     fn fetch(&mut self, entries: &[SignedEntry]) -> Vec<DataMessage> {
         let mut store = store_with(entries);
         let mut others = Vec::new();
@@ -263,9 +263,10 @@ fn own_blob_is_written_before_its_entry_and_pushed_with_it_once_durable() {
     bot.replica
         .put(bot.now, NOTES, "a", blob.clone(), None)
         .unwrap();
-    assert!(
-        matches!(&bot.actions()[..], [DataAction::Persist { value, .. }, .., DataAction::Flush] if *value == blob)
-    );
+    assert!(matches!(
+        &bot.actions()[..],
+        [DataAction::Persist { value, .. }, .., DataAction::Flush] if *value == blob
+    ));
     assert_eq!(bot.sent(ANN), []);
     assert_eq!(bot.replica.pending_blobs(), 0, "no neighbour replicates");
 
@@ -922,9 +923,10 @@ fn bot_claims_to_be_catching_up_only_if_a_round_is_about_to_confirm_it() {
             bot.replica.sync(bot.now);
         }
         bot.replica.send_status(ANN);
-        assert!(
-            matches!(bot.sent(ANN).pop(), Some(DataMessage::Status(sent)) if sent.is_synchronised != is_catching_up)
-        );
+        assert!(matches!(
+            bot.sent(ANN).pop(),
+            Some(DataMessage::Status(sent)) if sent.is_synchronised != is_catching_up
+        ));
     }
 }
 
@@ -954,9 +956,10 @@ fn report_says_whether_its_date_precedes_settled_entries() {
         bot.wait_until(ms);
         bot.receive(ANN, DataMessage::RootQuery(query(1, ms)))
             .unwrap();
-        assert!(
-            matches!(bot.sent(ANN)[..], [DataMessage::RootReport(sent)] if sent.summary.has_newer_entries == is_settled)
-        );
+        assert!(matches!(
+            bot.sent(ANN)[..],
+            [DataMessage::RootReport(sent)] if sent.summary.has_newer_entries == is_settled
+        ));
     }
 }
 

@@ -40,7 +40,10 @@ fn receive(
 
 /// Drains the store, and returns the number of its writes and deletions under `prefix`.
 fn writes_to(store: &mut EntryStore, prefix: &str) -> usize {
-    let is_write = |action: &StoreAction| matches!(action, StoreAction::Persist { key, .. } if key.starts_with(prefix.as_bytes()));
+    let is_write = |action: &StoreAction| match action {
+        StoreAction::Persist { key, .. } => key.starts_with(prefix.as_bytes()),
+        _ => false,
+    };
     drain(store).into_iter().filter(is_write).count()
 }
 

@@ -346,9 +346,10 @@ fn past_omits_a_value_that_had_expired() {
         .unwrap();
     for (ms, values) in [(0, 1), (1, 0)] {
         store.read_past(7, past(NOTES, "", ms));
-        assert!(
-            matches!(&events(&mut store)[..], [StoreEvent::Past { keys, .. }] if keys[0].entries.len() == values)
-        );
+        assert!(matches!(
+            &events(&mut store)[..],
+            [StoreEvent::Past { keys, .. }] if keys[0].entries.len() == values
+        ));
     }
 }
 
