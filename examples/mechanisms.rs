@@ -446,11 +446,18 @@ proptest! {
         network.run(30_000)?;
 
         // Every bot must have the author's own view, even if the author has restarted.
+        for (id, info) in ids.iter().zip(&published) {
+            for bot in &network.bots {
+                prop_assert_eq!(&bot.info(id), info);
+            }
+        }
+
+        // A lost link causes one more HEAD. That has no news, so it spreads slowly.
+        network.run(90_000)?;
         for (author, id) in ids.iter().enumerate() {
             let newest = network.bots[author].head(id).expect("it has published").head;
             for bot in &network.bots {
                 prop_assert_eq!(bot.head(id).map(|entry| entry.head), Some(newest));
-                prop_assert_eq!(&bot.info(id), &published[author]);
             }
         }
     }
