@@ -196,9 +196,12 @@ fn invitation_is_no_vote_after_a_recovery() {
     // The first recovery also discards the block at which the invitation was made.
     for base in [founders(), every_role()] {
         let mut subject = inviter(0);
-        subject.recover(base.tip().height);
+        assert!(invite(&mut subject, 2));
         apply(&mut subject, STRANGER, 1);
         assert_eq!(subject.health().pending_submissions, 1);
+
+        subject.recover(base.tip().height);
+        assert_eq!(apply(&mut subject, 11, 2), JoinStatus::Revoked);
 
         let recovered = base.with_recovery(&[0, 1, 2, 3, 4]);
         subject.catch_up(&recovered.with_proposal(0, admit(STRANGER)));
