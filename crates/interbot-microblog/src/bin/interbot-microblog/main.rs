@@ -146,7 +146,8 @@ fn create_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let written = file.and_then(|mut file| {
         file.write_all(bytes)?;
         file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
+        // The temporary path is absolute, and both must be on one mount.
+        file.persist_noclobber(std::path::absolute(path)?)?;
         Ok(())
     });
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)

@@ -193,6 +193,7 @@ fn create_secret_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
     file.write_all(content)?;
     file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
+    // The temporary path is absolute, and both must be on one mount.
+    file.persist_noclobber(std::path::absolute(path)?)?;
     Ok(())
 }
