@@ -1,5 +1,7 @@
-//! Tests of the inputs that only a node passes to the state machine. The others are tested in
-//! `tests/it/membership`.
+//! Tests of the inputs that only a node passes to the state machine, and of the handover. The rest
+//! is tested in `tests/it/membership`.
+
+mod handover;
 
 use alloc::boxed::Box;
 
