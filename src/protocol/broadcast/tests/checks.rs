@@ -459,3 +459,26 @@ fn posts_are_counted_anew_only_in_a_greater_incarnation() {
         assert_eq!((post.id().incarnation, post.index()), expected);
     }
 }
+
+#[test]
+fn ciphertext_that_looks_like_claims_is_not_flooded() {
+    let envelope = envelope(4, (1, 1), Some(3), CLAIMS);
+    assert!(!envelope.is_flooded());
+    assert_eq!(route(&mut linked(), &envelope), [3]);
+}
+
+#[test]
+fn bot_recognises_itself_without_being_listed_as_a_member() {
+    let mut bot = linked();
+    bot.set_members(Arc::new((1..6).map(id).collect()));
+    assert_eq!(route(&mut bot, &envelope(4, (1, 1), Some(0), b"")), [0]);
+    let verdict = bot.handle_post(clocks(0), LinkId(1), post(0, 1, 0));
+    assert_eq!(verdict, PostVerdict::Duplicate);
+}
+
+#[test]
+fn nothing_is_released_without_a_new_post() {
+    let mut bot = linked();
+    assert!(!bot.release_posts(at(0), |_| true));
+    assert_eq!((actions(&mut bot), bot.wake_at()), (vec![], None));
+}

@@ -520,3 +520,37 @@ fn returning_callee_is_not_called_after_the_deadline() {
     set_online(&mut bot, 30_000, &[1]);
     assert_eq!(calls(drain(&mut bot)).len(), 1);
 }
+
+#[test]
+fn call_to_all_is_retransmitted_unchanged_and_no_sooner_for_a_refusal() {
+    for refuser in 1..4 {
+        let mut bot = bot(0);
+        let call = bot.call(now(0), request(CallTarget::All)).unwrap();
+        let original = calls(drain(&mut bot)).remove(0);
+        let refusal = status_message(call, CallStatus::NotAllowed);
+        bot.handle_message(now(1), id(refuser), refusal);
+        assert_eq!(calls(drain(&mut bot)), []);
+
+        bot.handle_timeout(now(3_000));
+        assert_eq!(calls(drain(&mut bot)), [original.clone(), original]);
+    }
+}
+
+#[test]
+fn calls_to_any_member_are_spread_over_the_candidates() {
+    let mut bot = bot(0);
+    for _ in 0..16 {
+        bot.call(now(0), request(CallTarget::Any)).unwrap();
+    }
+    assert_eq!(BTreeSet::from_iter(sent(&drain(&mut bot))).len(), 3);
+}
+
+#[test]
+fn stale_reading_of_the_clock_does_not_shorten_a_call() {
+    let mut bot = bot(0);
+    bot.handle_timeout(now(5_000));
+    let mut request = request(CallTarget::One(id(1)));
+    request.timeout = Duration::from_secs(1);
+    bot.call(now(0), request).unwrap();
+    assert_eq!(bot.wake_at(), now(6_000).instant);
+}

@@ -592,3 +592,39 @@ fn slow_write_releases_one_status_or_nothing_if_the_call_has_expired() {
         assert_eq!(drain_and_persist(&mut bot, now(durable_at)).len(), actions);
     }
 }
+
+/// K-8
+#[test]
+fn addressed_call_runs_only_at_its_addressee() {
+    for (addressee, runs) in [(0, true), (2, false)] {
+        let to = Some(id(addressee));
+        let actions = receive_call(&mut server(), now(0), 1, &Call { to, ..call(1) });
+        assert_eq!(starts(&actions), runs);
+    }
+}
+
+#[test]
+fn unrelated_input_runs_the_timers_that_are_due() {
+    let inputs: [fn(&mut Commands, Now); 3] = [
+        |bot, now| bot.handle_forbidden_call(now, id(1), call(2)),
+        |bot, now| bot.set_members(now, (0..4).map(id)),
+        |bot, now| {
+            let invocation = InvocationId {
+                caller: id(1),
+                call: call(1).id,
+            };
+            let result = HandlerResult::Done(NULL.into());
+            bot.respond(now, &invocation, result).unwrap();
+        },
+    ];
+    for input in inputs {
+        let mut bot = server();
+        receive_call(&mut bot, now(0), 1, &call(1));
+        let mut request = CallRequest::new(CallTarget::All, name("say"), NULL);
+        request.timeout = Duration::from_secs(1);
+        bot.call(now(0), request).unwrap();
+
+        input(&mut bot, now(1_000));
+        assert!(bot.calls.is_empty());
+    }
+}

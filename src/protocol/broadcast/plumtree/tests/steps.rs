@@ -495,3 +495,14 @@ fn first_announcer_is_asked_first_and_only_for_what_is_still_missing() {
     assert_eq!(actions(&mut plumtree), [send(BOB, graft(0, &[2]))]);
     assert_eq!(plumtree.wake_at(), Some(ms(410)));
 }
+
+#[test]
+fn flooded_message_is_announced_to_new_links_for_two_minutes() {
+    for (at, announced) in [(129_999, &[7][..]), (130_000, &[])] {
+        let mut plumtree = Plumtree::default();
+        let (id, bytes) = test_message(7);
+        plumtree.flood(ms(10_000), &[], id, &bytes);
+        plumtree.handle_link_up(ms(at), ANN, RTT);
+        assert_eq!(actions(&mut plumtree), [send(ANN, ihave(announced))]);
+    }
+}

@@ -158,6 +158,27 @@ impl Bot {
         }
     }
 
+    /// Returns the responses of Ann, who has `store`, to the sync requests that are queued for her.
+    fn responses(&mut self, store: &mut EntryStore) -> Vec<Bytes> {
+        let mut responses = Vec::new();
+        for message in self.sent(ANN) {
+            if let DataMessage::SyncRequest(request) = message
+                && let Ok(SyncReply::Send(response)) = sync::respond(store, &request)
+            {
+                responses.push(response);
+            }
+        }
+        responses
+    }
+
+    /// Completes one round trip of the session with Ann, who has `store`.
+    fn round_trip(&mut self, store: &mut EntryStore) {
+        for response in self.responses(store) {
+            self.receive(ANN, DataMessage::SyncResponse(response))
+                .unwrap();
+        }
+    }
+
     /// Starts a session with Ann, who has `entries`, and responds to its requests. Returns the
     /// other messages to Ann.
     fn fetch(&mut self, entries: &[SignedEntry]) -> Vec<DataMessage> {
@@ -176,6 +197,59 @@ impl Bot {
         }
         others
     }
+}
+
+// ---- Requests of the application ----
+
+#[test]
+fn request_advances_the_clock_and_has_its_output_at_once() {
+    const KARMA: Namespace = Namespace::counter("karma");
+    let requests: [fn(&mut Replica, Now); 10] = [
+        |replica, now| replica.put(now, NOTES, "a", zeros(2), None).unwrap(),
+        |replica, now| replica.delete(now, NOTES, "a").unwrap(),
+        |replica, now| replica.increment(now, KARMA, "a", 1).unwrap(),
+        |replica, now| _ = replica.redate(now),
+        |replica, now| replica.load_blob(now, ValueHash([0; 32])),
+        |replica, now| replica.read_history(now, 7, NOTES, None, "a"),
+        |replica, now| replica.purge_history(now, 7, id(0)),
+        |replica, now| {
+            let expiry = UnixMillis(START + HOUR);
+            replica.set_expiry(now, NOTES, "a", expiry).unwrap();
+        },
+        |replica, now| {
+            let query = PastQuery {
+                namespace: NOTES,
+                prefix: String::new(),
+                at: now.wall,
+                after: None,
+                limit: 1,
+            };
+            replica.read_past(now, 7, query);
+        },
+        Replica::clear_restored,
+    ];
+    for (number, request) in requests.into_iter().enumerate() {
+        // A restored bot with a future entry has something to do for each request.
+        let restored = (Bytes::from(crate::storage::DATA_RESTORED_KEY), zeros(1));
+        let mut bot = Bot::restore(4, vec![restored]);
+        bot.now.wall = now(HOUR).wall;
+        bot.replica
+            .put(bot.now, NOTES, "a", zeros(1), None)
+            .unwrap();
+        bot.discard_output();
+
+        request(&mut bot.replica, now(9));
+        assert_eq!(bot.replica.now.instant, at(9), "request {number}");
+        assert_ne!(bot.actions(), [], "request {number}");
+    }
+}
+
+#[test]
+fn monotonic_clock_of_the_replica_never_goes_back() {
+    let mut bot = Bot::linked();
+    bot.wait_until(9);
+    bot.wait_until(1);
+    assert_eq!(bot.replica.now.instant, at(9));
 }
 
 // ---- Pushes ----
@@ -354,6 +428,47 @@ fn muted_link_gets_roots_until_they_cover_the_skipped_entries() {
         assert!(matches!(bot.sent(BOB)[..], [DataMessage::Status(_)]));
     }
     assert_eq!(bot.replica.neighbours.announce_at(), at(80_000));
+}
+
+///
+#[test]
+fn announcement_is_neither_repeated_nor_hastened_without_a_muted_link() {
+    let mut bot = Bot::linked();
+    bot.wait_until(59_999);
+    let too_recent = entry(3, 59_999, "a", b"");
+    bot.receive(ANN, push_of(&too_recent)).unwrap();
+
+    bot.wait_until(60_000);
+    assert_eq!(bot.sent(ANN), []);
+    assert_eq!(bot.replica.neighbours.announce_at(), at(120_000));
+}
+
+#[test]
+fn new_blob_is_not_attached_to_a_renewal_that_makes_room_for_it() {
+    let mut bot = Bot::synchronised();
+    let replica = &mut bot.replica;
+    let quota = Quota::new(4, 1 << 20);
+    replica.set_policy(bot.now, DataPolicy { quota, ..policy(4) });
+    replica
+        .put(bot.now, NOTES, "old", zeros(2_000), None)
+        .unwrap();
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        replica.put(bot.now, NOTES, key, zeros(1), None).unwrap();
+        replica.delete(bot.now, NOTES, key).unwrap();
+    }
+    bot.complete_writes();
+    bot.discard_output();
+
+    bot.replica
+        .put(bot.now, NOTES, "new", zeros(3_000), None)
+        .unwrap();
+    bot.complete_writes();
+    let attached = bot.sent(ANN).into_iter().map(|message| match message {
+        DataMessage::Entry { value, .. } => value.len(),
+        other => panic!("expected an entry, but got {other:?}"),
+    });
+    // The renewal and the marker come first.
+    assert_eq!(Vec::from_iter(attached), [0, 0, 3_000]);
 }
 
 // ---- Sessions ----
@@ -617,6 +732,95 @@ fn closed_link_leaves_no_state_and_ends_no_other_session() {
     assert!(!replica.queues.is_any_muted());
     assert_eq!(replica.neighbours.id(ANN), None);
     assert_eq!(replica.status().missing_blobs, 0);
+}
+
+///
+#[test]
+fn session_uploads_no_entry_that_is_in_the_future_for_the_other_members() {
+    for (offset_secs, is_uploaded) in [(0, true), (3_600, false)] {
+        let mut bot = Bot::linked();
+        bot.receive(ANN, push_of(&note("a"))).unwrap();
+        bot.replica.set_clock_offset(Some(offset_secs), true);
+        bot.replica.start_session(ANN);
+        bot.round_trip(&mut store_with(&[]));
+        assert_eq!(bot.sent(ANN).contains(&upload(&note("a"))), is_uploaded);
+    }
+}
+
+#[test]
+fn session_does_not_time_out_while_its_request_advances_in_the_send_queue() {
+    let mut bot = Bot::linked();
+    bot.receive(BOB, push_of(&note("a"))).unwrap();
+    bot.replica.start_session(ANN);
+    let sent = bot.replica.next_message(at(20_000), ANN);
+    assert_eq!(sent, Some(push_of(&note("a"))));
+
+    for (ms, session) in [(49_999, Some(ANN)), (50_000, None)] {
+        bot.wait_until(ms);
+        assert_eq!(bot.session_link(), session);
+    }
+}
+
+#[test]
+fn refused_upload_does_not_count_against_the_own_session_on_its_link() {
+    let mut bot = Bot::synchronised();
+    bot.replica.start_session(ANN);
+    bot.receive(ANN, upload(&entry(3, HOUR, "a", b""))).unwrap();
+    assert_eq!(bot.replica.session_on(ANN).unwrap().refused_until(), None);
+
+    bot.round_trip(&mut store_with(&[]));
+    assert_eq!(bot.session_link(), None);
+    assert_eq!(bot.replica.neighbours.next_session_at(), None);
+}
+
+/// E-9.3
+#[test]
+fn held_marker_is_merged_neither_during_a_pass_nor_after_an_aborted_one() {
+    let entries = (0..100).map(|key| entry(2, 1, &key.to_string(), b"x"));
+    let mut ann = store_with(&Vec::from_iter(entries));
+    for is_honest in [true, false] {
+        let mut bot = Bot::linked();
+        bot.replica.start_session(ANN);
+        let peer = bot.replica.peers.get_mut(&ANN).unwrap();
+        peer.hold_marker(marker(2, 1), EntryOrigin::Session);
+
+        // The first response only shows that many entries are missing. The next ones list them.
+        bot.round_trip(&mut ann);
+        for response in bot.responses(&mut ann) {
+            assert!(!bot.has(&marker(2, 1)));
+            let mut response = response.to_vec();
+            if !is_honest {
+                // Only its signature follows the last value.
+                let last_value = response.len() - 64 - 1;
+                response[last_value] ^= 1;
+            }
+            bot.receive(ANN, DataMessage::SyncResponse(response.into()))
+                .unwrap();
+        }
+
+        assert_eq!(bot.session_link(), None);
+        assert_eq!(bot.has(&marker(2, 1)), is_honest);
+    }
+}
+
+#[test]
+fn session_without_new_entries_does_not_settle_a_recent_push() {
+    let mut bot = Bot::synchronised();
+    let recent = entry(3, 5_000, "a", b"");
+    bot.receive(BOB, push_of(&recent)).unwrap();
+    bot.fetch(&[recent]);
+    assert!(bot.replica.watermark.as_of(bot.now.wall) < date(5_000));
+}
+
+///
+#[test]
+fn diverged_session_leaves_the_confirmation_to_a_round_in_progress() {
+    let mut bot = Bot::synchronised();
+    bot.receive(ANN, DataMessage::Quota(Quota::new(1, 1)))
+        .unwrap();
+    bot.replica.sync(bot.now);
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    assert!(bot.is_synchronised());
 }
 
 // ---- Rounds and policies ----
@@ -1013,6 +1217,43 @@ fn round_is_held_up_for_a_minute_by_a_neighbour_that_fetches_from_this_bot() {
         bot.receive(ANN, comparison()).unwrap();
         assert_eq!(bot.replica.round.is_querying(), is_waiting);
     }
+    let next_query = bot.replica.round.wake_at();
+    assert_eq!(next_query, Some(at(63_000)));
+}
+
+///
+#[test]
+fn round_queries_again_before_the_next_session_if_one_has_delivered_entries() {
+    // The entry of a stranger keeps the session from confirming the root.
+    let refused = entry(9, 1, "a", b"");
+    for (entries, next_session) in [
+        (vec![refused.clone()], Some(BOB)),
+        (vec![refused, note("a")], None),
+    ] {
+        let mut bot = Bot::linked();
+        for link in [ANN, BOB] {
+            bot.receive(link, DataMessage::Status(SUMMARY)).unwrap();
+        }
+        bot.wait_until(5_000);
+        bot.fetch(&entries);
+        assert_eq!(bot.session_link(), next_session);
+    }
+}
+
+#[test]
+fn round_that_has_merged_nothing_reports_only_the_state() {
+    let mut bot = Bot::linked();
+    let status = DataMessage::Status(bot.summary());
+    for link in [ANN, BOB] {
+        bot.receive(link, status.clone()).unwrap();
+    }
+    bot.discard_output();
+
+    bot.wait_until(5_000);
+    assert!(matches!(
+        bot.actions()[..],
+        [DataAction::Notify(DataEvent::State(_))]
+    ));
 }
 
 #[test]

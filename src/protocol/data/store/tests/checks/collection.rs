@@ -1,6 +1,7 @@
 //! When garbage is collected and counters are folded, and what counts against the quota.
 
 use super::*;
+use crate::protocol::data::store::counter::MAX_OWN_SHARDS;
 use crate::protocol::data::store::gc::STEP_ENTRIES;
 use crate::protocol::data::store::write::LocalWrite;
 
@@ -377,4 +378,114 @@ fn renewal_does_not_make_a_spare_deletion_count() {
         &[renewed(1, [date(2), date(1)], None, (TOPICS, "a"), &None)],
     );
     assert_eq!(store.counted_usage().entries, 0);
+}
+
+/// Returns a store that has taken the first of the two steps of a routine collection.
+fn collecting() -> EntryStore {
+    let mut store = synchronised_store(1);
+    for ms in 0..=STEP_ENTRIES as u64 {
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), None);
+    }
+    store.add_running_time(Duration::from_millis(31 * DAY));
+    store.handle_timeout(after(MINUTE));
+    drain(&mut store);
+    store
+}
+
+#[test]
+fn routine_waits_for_the_collection_in_progress() {
+    let mut store = collecting();
+    for run in 1..=3 {
+        receive(&mut store, 1, MINUTE + run, KARMA, "a", shard(100 + run, 1));
+    }
+
+    for expected in [Namespace::GC, KARMA] {
+        run_for_days(&mut store, 1, after(HOUR));
+        let written = Vec::from_iter(announced(&mut store).iter().map(SignedEntry::namespace));
+        assert_eq!(written, [expected]);
+    }
+}
+
+/// E-9.1
+#[test]
+fn step_does_not_lower_the_floor_of_a_forgotten_marker() {
+    let mut store = collecting();
+    let now = after(HOUR);
+    merge_at(&mut store, now, &[floor_at(1, now, date(MINUTE))]);
+    run_for_days(&mut store, 0, now);
+    assert_eq!(store.index.floor(&id(1)), date(MINUTE));
+}
+
+/// E-10.2
+#[test]
+fn write_continues_a_collection_for_room_only_if_the_share_is_full() {
+    const QUOTA: u64 = 1_100;
+    const RESERVE: u64 = QUOTA / 4;
+    let step = STEP_ENTRIES as u64;
+    let mut store = synchronised_store(1);
+    set_quota(&mut store, Quota::new(QUOTA, 1 << 20));
+
+    // The oldest entries are needed, so the first step frees nothing.
+    for ms in 1..=2 * QUOTA - RESERVE {
+        let value = (ms <= step).then(|| inline("x"));
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), value);
+    }
+    add_tombstones(&mut store, after(MINUTE), 0..RESERVE as usize);
+    assert_eq!(store.index.floor(&id(1)), date(step));
+
+    // The second step voids no more than was planned.
+    put(&mut store, after(MINUTE), NOTES, "beyond the share", "x");
+    assert_eq!(store.index.floor(&id(1)), date(step + RESERVE));
+}
+
+#[test]
+fn routine_collects_spare_entries_only_to_free_the_reserve() {
+    for (quota, collects) in [(16, false), (15, true)] {
+        let mut store = full_store();
+        set_quota(&mut store, Quota::new(quota, 1 << 20));
+        run_for_days(&mut store, 1, T0);
+        assert_eq!(has_collected(&store), collects);
+    }
+}
+
+#[test]
+fn each_deletion_has_its_own_retention_period() {
+    for (second_key, floor) in [("a", EntryVersion(0)), ("b", date(0))] {
+        let mut store = synchronised_store(1);
+        receive(&mut store, 1, 0, NOTES, "a", None);
+        run_for_days(&mut store, 20, T0);
+        receive(&mut store, 1, 1, NOTES, second_key, None);
+
+        for (days, floor) in [(29, floor), (1, date(1))] {
+            run_for_days(&mut store, days, after(MINUTE));
+            assert_eq!(store.index.floor(&id(1)), floor);
+        }
+    }
+}
+
+#[test]
+fn expired_value_that_hides_a_late_arrival_neither_counts_nor_is_garbage() {
+    let mut store = synchronised_store(1);
+    store
+        .write(after(1), TOPICS, "a", inline("x"), Some(after(2)))
+        .unwrap();
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("older"));
+    store.handle_timeout(after(2));
+    assert_eq!(store.counted_usage().entries, 0);
+
+    run_for_days(&mut store, 100, after(2));
+    assert!(!has_collected(&store));
+}
+
+#[test]
+fn run_keeps_a_shard_of_its_own_up_to_the_limit_which_excludes_the_base() {
+    let mut store = store(1);
+    receive(&mut store, 1, 0, KARMA, "a", shard(0, 100));
+    add_old_shards(&mut store, MAX_OWN_SHARDS as u64 - 1, 100);
+    let first = store.increment(after(MINUTE), KARMA, "a", 1).unwrap();
+
+    receive(&mut store, 1, HOUR, KARMA, "a", shard(99, 100));
+    let second = store.increment(after(HOUR), KARMA, "a", 1).unwrap();
+    let totals = [first, second].map(|signed| signed.counter_shard().unwrap().total);
+    assert_eq!(totals, [1, 2]);
 }

@@ -276,3 +276,22 @@ fn future_entry_from_a_backup_is_not_renewed_like_a_new_write() {
     );
     assert_eq!(store.get(T0, TOPICS, None, "a"), None);
 }
+
+#[test]
+fn own_future_value_can_be_overwritten() {
+    let mut store = store(1);
+    put(&mut store, after(DAY), TOPICS, "a", "old");
+    put(&mut store, T0, TOPICS, "a", "new");
+    assert_eq!(text(store.get(T0, TOPICS, None, "a")).unwrap(), "new");
+}
+
+#[test]
+fn late_change_does_not_make_a_full_undo_log_reach_further_back() {
+    let mut log = UndoLog::default();
+    let overflowing = (10..).take(undo_log::MAX_LOGGED_CHANGES + 1);
+    for ms in overflowing.chain([0]) {
+        log.append(date(ms), TreeKey([0; 32]), None);
+    }
+    assert!(log.undo(date(9)).is_none());
+    assert!(log.undo(date(10)).is_some());
+}

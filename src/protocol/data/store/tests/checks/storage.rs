@@ -1,7 +1,9 @@
 //! What the store writes, deletes and loads.
 
 use super::*;
-use crate::protocol::data::store::history::MAX_TAIL_ENTRIES;
+use crate::protocol::data::store::history::{
+    MAX_TAIL_ENTRIES, MAX_VERSIONS, RetiredEntry, excess_version,
+};
 use crate::protocol::data::store::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, row_key};
 use crate::storage::DATA_RESTORED_KEY;
 
@@ -367,4 +369,137 @@ fn entry_does_not_return_if_it_is_replaced_or_loses_its_blob_during_the_search()
     store.discard_blobs(|_| true);
     disk.run(&mut store);
     assert_eq!(store.scan(T0, NOTES, "", None).count(), 0);
+}
+
+/// Returns what the only key of `namespace` had at the time `after(ms)`.
+fn past_key(store: &mut EntryStore, namespace: Namespace, ms: u64) -> PastKey {
+    store.read_past(7, past(namespace, "", ms));
+    let Some(StoreEvent::Past { mut keys, .. }) = events(store).pop() else {
+        panic!("expected a page");
+    };
+    keys.remove(0)
+}
+
+#[test]
+fn past_has_the_value_of_each_author_but_only_the_newest_shard() {
+    let mut store = store(1);
+    for (author, ms) in [(2, 0), (3, 1)] {
+        receive(&mut store, author, ms, NOTES, "a", some_inline("x"));
+        receive(&mut store, author, ms, KARMA, "a", shard(7, 5));
+    }
+    assert_eq!(past_key(&mut store, NOTES, 1).entries.len(), 2);
+
+    let counter = past_key(&mut store, KARMA, 1);
+    let newest = signed_at(3, after(1), KARMA, "a", &shard(7, 5));
+    assert_eq!(counter.entries, [newest]);
+    assert_eq!(counter.total, Some(10));
+}
+
+#[test]
+fn past_has_the_newer_version_for_a_time_that_the_clock_has_shown_twice() {
+    let mut store = store(1);
+    put(&mut store, T0, NOTES, "a", "first");
+    put(&mut store, after(9), NOTES, "a", "second");
+    let third = put(&mut store, after(1), NOTES, "a", "third");
+    assert_eq!(past_key(&mut store, NOTES, 5).entries, [third]);
+}
+
+#[test]
+fn entry_that_has_left_the_tree_twice_counts_as_one_version() {
+    let mut store = store(1);
+    write_keys(&mut store, 1, 0, &None);
+    for policy in [policy(&[1]), everyone()] {
+        store.set_policy(after(MINUTE), policy);
+    }
+    for ms in 0..MAX_VERSIONS as u64 {
+        write_keys(&mut store, 1, HOUR + ms, &None);
+    }
+
+    let versions = Disk::default().read(&mut store, TOPICS, "0");
+    assert_eq!(versions.len(), 1 + MAX_VERSIONS);
+}
+
+#[test]
+fn reinstatement_writes_no_entry_that_another_would_evict_or_void() {
+    for (floor, kept) in [(0, 8), (27, 4)] {
+        let mut store = store(1);
+        set_quota(&mut store, SMALL_QUOTA);
+        for ms in 0..32 {
+            receive(&mut store, 4, ms, NOTES, &format!("{ms}"), None);
+        }
+        merge_at(&mut store, T0, &[floor_at(4, after(32), date(floor))]);
+        let original = store.policy.clone();
+        store.set_policy(T0, DataPolicy::fixed([id(1)], SMALL_QUOTA));
+        drain(&mut store);
+
+        // The marker returns too.
+        store.set_policy(T0, original);
+        assert_eq!(store.len(), kept + 1);
+        assert_eq!(writes_to(&mut store, "data/"), kept + 1);
+    }
+}
+
+#[test]
+fn newest_admissible_version_returns_from_whichever_shelf() {
+    let mut store = store(1);
+    for (ms, value) in [(0, "old"), (DAY, "new"), (DAY + HOUR, "future")] {
+        write_keys(&mut store, 1, ms, &some_inline(value));
+    }
+    let now = after(DAY);
+    store.redate(now);
+
+    let store = disk_of(&mut store).restart(now, everyone());
+    assert_eq!(text(store.get(now, TOPICS, None, "0")).unwrap(), "new");
+}
+
+fn retired(ms: u64, lifetime_ms: u64) -> RetiredEntry {
+    RetiredEntry {
+        retired_at: after(ms + lifetime_ms),
+        lifetime_ms,
+        signed: signed_at(4, after(ms), NOTES, "a", &None),
+    }
+}
+
+#[test]
+fn shelves_are_separated_at_a_minute_an_hour_and_a_day() {
+    let lifetimes = [MINUTE - 1, MINUTE, HOUR - 1, HOUR, DAY - 1, DAY];
+    let levels = lifetimes.map(|lifetime| retired(0, lifetime).level());
+    assert_eq!(levels, [0, 1, 1, 2, 2, 3]);
+}
+
+#[test]
+fn briefest_version_is_pruned_unless_it_is_the_newest() {
+    let versions = Vec::from_iter((0..=MAX_VERSIONS as u64).map(|ms| retired(ms, MINUTE - ms)));
+    let pruned = excess_version(versions.iter().enumerate());
+    assert_eq!(pruned, Some(MAX_VERSIONS - 1));
+}
+
+#[test]
+fn start_rebuilds_the_history_from_items_in_any_order() {
+    let mut store = store(1);
+    for ms in 0..4 {
+        write_keys(&mut store, 1, ms, &None);
+    }
+
+    let items = disk_of(&mut store).items.into_iter().rev();
+    let crypto = Arc::new(InsecureCrypto);
+    let (restarted, _) = EntryStore::restore(crypto, identity(1), community(), T0, items);
+    assert_eq!(restarted.history.shelves, store.history.shelves);
+}
+
+#[test]
+fn page_outlasts_the_tail_of_its_shelf() {
+    let (mut store, _) = paged();
+    let (id, shelf) = store.history.shelves.clone().pop_first().unwrap();
+    for entry in shelf.tail {
+        store.forget(id, entry.row);
+    }
+    assert!(store.history.has_pages());
+}
+
+#[test]
+fn loss_of_an_unused_blob_causes_no_write_and_no_search() {
+    let (mut store, _) = paged();
+    store.discard_blobs(|_| true);
+    assert_eq!(drain(&mut store), []);
 }

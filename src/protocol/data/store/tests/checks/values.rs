@@ -152,3 +152,10 @@ fn repair_removes_and_reports_only_the_affected_value() {
         assert_eq!(store.len(), 1);
     }
 }
+
+#[test]
+fn marker_is_not_reported_as_a_value() {
+    let mut store = store(1);
+    merge_at(&mut store, T0, &[floor_at(2, after(1), date(0))]);
+    assert_eq!(Disk::default().run(&mut store), []);
+}
