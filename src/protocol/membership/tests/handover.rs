@@ -10,7 +10,7 @@ const LEARNER: u8 = 4;
 
 const DECISIVE_ROUND: u32 = 1;
 
-/// Returns a state at height 0 in which those of the bots 1 to 4 that are not `voters` are learners.
+/// Returns a state of the bots 1 to 4 at height 0, in which all but `voters` are learners.
 fn state_with(voters: &[u8]) -> MembershipState {
     let founders = [1, 2, 3, 4].map(|bot| (Identity::numbered(bot), ""));
     let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &InsecureCrypto);
