@@ -55,6 +55,51 @@ fn duplicate_reports(net: &mut Network, bot: BotRef) -> (Vec<String>, bool) {
     (warnings.collect(), status.duplicate_seen_ms.is_some())
 }
 
+/// Returns the changes of the presence of `member` that `bot` has announced.
+fn announced(net: &Network, bot: BotRef, member: BotRef) -> Vec<Presence> {
+    let id = net.id(member);
+    let changes = net
+        .delivered(bot)
+        .iter()
+        .filter_map(|one| match &one.event {
+            api::Event::PresenceChanged { member, presence } if member.id == id => Some(*presence),
+            _ => None,
+        });
+    changes.collect()
+}
+
+#[test]
+fn silent_member_is_announced_as_stale_unless_it_is_known_to_be_unreachable() {
+    let (mut net, bots) = line(3);
+    net.crash(bots[2]);
+
+    // Its last HEAD is a minute old and stays fresh for ten. Presence is checked every 30 s.
+    net.run_for(8 * MINUTE);
+    assert_eq!(announced(&net, bots[0], bots[2]), [Presence::Online,]);
+    net.run_for(95 * SECOND);
+    assert_eq!(
+        announced(&net, bots[0], bots[2]),
+        [Presence::Online, Presence::Stale]
+    );
+    assert_eq!(view(&mut net, bots[1], bots[2]).0, Presence::Offline);
+
+    net.crash(bots[1]);
+    net.run_for(MINUTE);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+}
+
+#[test]
+fn loss_and_return_of_the_only_link_announce_the_presence_of_all_members() {
+    let (mut net, bots) = line(3);
+    let neighbour = net.id(bots[1]).to_string();
+    net.call(bots[0], api::Disconnect::new(neighbour)).unwrap();
+    net.run_for(5 * SECOND);
+    assert_eq!(
+        announced(&net, bots[0], bots[2]),
+        [Presence::Online, Presence::Offline, Presence::Online]
+    );
+}
+
 #[test]
 fn stopped_member_is_offline_everywhere_also_for_a_bot_that_restarts() {
     let (mut net, bots) = line(4);

@@ -186,3 +186,20 @@ fn received_values_are_written_as_soon_as_they_amount_to_a_mebibyte() {
     hosts.run(SECOND);
     assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 17);
 }
+
+#[test]
+fn full_quota_suggests_a_proposal_in_a_community_with_voting() {
+    let mut hosts = Hosts::default();
+    let mut rules = api::Rules::default();
+    rules.max_entries = 60;
+    let description = String::new();
+    hosts.start(ANN, Start::Create { rules, description });
+    let error = (0..=60).find_map(|key| hosts.call(ANN, put(&key.to_string(), Json::NULL)).err());
+    assert!(
+        error
+            .unwrap()
+            .hint
+            .unwrap()
+            .ends_with("propose a higher quota")
+    );
+}

@@ -164,3 +164,69 @@ fn ordinary_end_of_a_link_suggests_no_upgrade() {
     hosts.ok(ANN, api::Disconnect::new("bob"));
     assert_eq!(hosts.warnings(ANN), []);
 }
+
+#[test]
+fn applicant_is_told_of_the_presence_of_others_but_not_of_its_own() {
+    let mut hosts = Hosts::with_applicant();
+    let feed = hosts.subscribe(BOB, api::Events::new());
+    hosts.start(ANN, Start::Resume);
+    hosts.run(40 * SECOND);
+    assert_eq!(hosts.event_names(BOB, feed, "presence").len(), 1);
+}
+
+#[test]
+fn presence_of_a_former_member_is_forgotten() {
+    let mut hosts = Hosts::fixed(2);
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    for members in [Vec::new(), vec![named(BOB)]] {
+        hosts.ok(ANN, api::SetMembers::new(members));
+        hosts.run(40 * SECOND);
+    }
+    let online = Event::PresenceChanged {
+        member: named(BOB),
+        presence: api::Presence::Online,
+    };
+    assert!(hosts.events(ANN, feed).contains(&online));
+}
+
+#[test]
+fn damaged_list_of_invitations_causes_a_warning() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, api::Invite::new());
+    hosts.corrupt(ANN, b"membership/local");
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(hosts.warnings(ANN), [WarningKind::StorageCorrupted]);
+}
+
+#[test]
+fn each_load_has_its_own_deadline() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, put("tea", blob('t')));
+    hosts.ok(ANN, put("rum", blob('r')));
+    hosts.net.set_disk_stalled(at(ANN), true);
+    hosts.send(ANN, get("tea"));
+    hosts.run(20 * SECOND);
+    hosts.send(ANN, get("rum"));
+    hosts.run(6 * SECOND);
+
+    // The first load is answered just in time.
+    let tea = blob('t');
+    let is_tea = |item: &&StorageItem| {
+        item.value
+            .windows(9)
+            .any(|part| part == &tea.as_bytes()[..9])
+    };
+    let item = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(is_tea)
+        .unwrap()
+        .clone();
+    hosts
+        .net
+        .inject(at(ANN), Input::Loaded(item.key, Some(item.value)));
+    for (wait, warnings) in [(23, 0), (1, 1)] {
+        hosts.run(wait * SECOND);
+        assert_eq!(hosts.warnings(ANN).len(), warnings);
+    }
+}

@@ -1,11 +1,12 @@
 //! Posts and direct messages.
 
 use interbot::internal::protocol::data::Namespace;
+use interbot::internal::protocol::data::mailbox::MailId;
 use interbot::sim::Attack;
 
 use super::*;
 
-fn messages(hosts: &mut Hosts, bot: usize, inbox: RequestId) -> Vec<Json> {
+pub(super) fn messages(hosts: &mut Hosts, bot: usize, inbox: RequestId) -> Vec<Json> {
     let bodies = hosts
         .events(bot, inbox)
         .into_iter()
@@ -122,4 +123,122 @@ fn stop_stores_the_cursor_of_a_post_that_had_no_subscriber() {
     let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
     hosts.run(10 * SECOND);
     assert_eq!(hosts.events(BOB, subscription), []);
+}
+
+#[test]
+fn message_that_does_not_decrypt_is_marked_even_if_the_acknowledgement_is_full() {
+    let mut net = Network::new(1);
+    let attack = |bot| (bot == BOB).then_some(Attack::Scripted);
+    net.open_fixed_with("test", 2, attack, |_| {});
+    net.dial(at(BOB), at(ANN));
+    net.run_for(5 * SECOND);
+    net.call(at(ANN), api::Inbox::new()).unwrap();
+
+    // An acknowledgement lists 64 messages, and Bob deletes none.
+    let peer = id(ANN);
+    for number in 0..65 {
+        let key = MailId { peer, number }.key();
+        net.with_adversary(at(BOB), |bob, now| {
+            bob.put(now, Namespace::MAIL, &key, vec![7; 60].into())
+        });
+        net.run_for(SECOND);
+    }
+    let items = net.stored_items(at(ANN));
+    assert_eq!(
+        items.filter(|item| item.key.starts_with(b"mail/")).count(),
+        65
+    );
+}
+
+#[test]
+fn start_deletes_the_mark_of_a_message_that_is_gone() {
+    let mut hosts = Hosts::fixed(2);
+    let message = hosts.ok(ANN, api::SendMessage::new("bob", Json::NULL));
+    hosts.run(SECOND);
+    hosts.crash(ANN);
+    hosts.ok(BOB, api::Acknowledge::new(message));
+    assert_eq!(hosts.count_stored(BOB, "mail/"), 1);
+
+    hosts.net.erase_items(at(BOB), b"data/");
+    hosts.start(BOB, Start::Resume);
+    assert_eq!(hosts.count_stored(BOB, "mail/"), 0);
+}
+
+fn note_to_self(ttl_secs: u64) -> api::SendMessage {
+    api::SendMessage::new("ann", Json::NULL).with_ttl_ms(ttl_secs * 1_000)
+}
+
+/// Returns after how many seconds no message for Ann is left, if that is within 100 s.
+fn seconds_until_expiry(hosts: &mut Hosts) -> Option<u64> {
+    (0..100).find(|_| {
+        let inbox = hosts.subscribe(ANN, api::Inbox::new());
+        hosts.ok(ANN, api::Cancel::new(inbox));
+        hosts.run(SECOND);
+        messages(hosts, ANN, inbox).is_empty()
+    })
+}
+
+#[test]
+fn expiry_follows_the_clock_of_the_others_if_that_is_more_than_five_seconds_ahead() {
+    for (ahead_secs, lifetime) in [(-20, 10..=10), (4, 10..=10), (7, 16..=18)] {
+        let mut hosts = Hosts::isolated(2);
+        hosts.net.set_clock_offset(at(BOB), ahead_secs * 1_000);
+        hosts.start(BOB, fixed(2));
+        hosts.ok(BOB, api::Connect::new("ann", "ann"));
+        hosts.run(3 * SECOND);
+
+        hosts.ok(ANN, note_to_self(10));
+        let seconds = seconds_until_expiry(&mut hosts).unwrap();
+        assert!(lifetime.contains(&seconds), "{ahead_secs}: {seconds}");
+    }
+}
+
+#[test]
+fn expiry_is_corrected_once_the_clock_has_gained_more_than_five_seconds() {
+    for (ttl, offsets, lifetime) in [
+        (20, &[5][..], 15),
+        (20, &[3, 6], 20),
+        (20, &[120], 20),
+        (20, &[-30], 50),
+        (20, &[-30, -10], 20),
+        // This message was about to expire anyway.
+        (5, &[120], 0),
+    ] {
+        let mut hosts = Hosts::isolated(2);
+        hosts.ok(ANN, note_to_self(ttl));
+        for offset_secs in offsets {
+            hosts.net.set_clock_offset(at(ANN), offset_secs * 1_000);
+            // A later message must not hide the step from the earlier one.
+            hosts.ok(ANN, api::SendMessage::new("bob", Json::NULL));
+        }
+        assert_eq!(
+            seconds_until_expiry(&mut hosts),
+            Some(lifetime),
+            "{ttl} {offsets:?}"
+        );
+    }
+}
+
+#[test]
+fn cancelled_subscription_takes_its_early_posts_and_their_gap_along() {
+    let mut hosts = Hosts::fixed(2);
+    for (count, first_event) in [(70, "post_gap"), (1, "post")] {
+        for _ in 0..count {
+            hosts.ok(ANN, publish("news", value_of_len(60_000)));
+        }
+        hosts.run(SECOND);
+        let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
+        let events = hosts.event_names(BOB, subscription, "");
+        assert_eq!((events.len(), events[0]), (count, first_event));
+        hosts.ok(BOB, api::Cancel::new(subscription));
+    }
+}
+
+#[test]
+fn head_reports_the_last_post_of_the_previous_run() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, publish("news", Json::NULL));
+    hosts.ok(ANN, api::Stop::new());
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(hosts.net.node(at(ANN)).heads().state().last_post, 1);
 }

@@ -1,9 +1,12 @@
 //! One small test for each check of a request or an option, each limit, and each write of a node.
 
+mod addresses;
 mod arguments;
 mod calls;
 mod data;
+mod downloads;
 mod events;
+mod log_cache;
 mod messages;
 mod settings;
 mod voting;

@@ -263,3 +263,139 @@ fn recovery_ends_the_member_links_with_those_that_do_not_follow() {
     hosts.crash(BOB);
     assert_eq!(hosts.error(ANN, connect).kind, Unavailable);
 }
+
+#[test]
+fn fetch_times_out_after_30_minutes_although_the_download_goes_on() {
+    let mut hosts = Hosts::founder();
+    let fetch = api::FetchCheckpoint::new(unknown_checkpoint(9));
+    let first = hosts.send(ANN, fetch.clone());
+    for _ in 0..36 {
+        assert!(hosts.response(ANN, first).is_none());
+        // Like progress, a repetition gives the download another minute.
+        hosts.send(ANN, fetch.clone());
+        hosts.run(50 * SECOND);
+    }
+    assert_eq!(
+        hosts.response(ANN, first).unwrap().unwrap_err().kind,
+        Timeout
+    );
+}
+
+#[test]
+fn fetch_ends_when_its_checkpoint_is_adopted_in_another_way() {
+    let mut hosts = Hosts::founder();
+    let recovery = api::PrepareRecovery::new(vec!["ann".into()]);
+    let checkpoint = hosts.ok(ANN, recovery.clone()).checkpoint;
+    let [fetch, other] = [checkpoint, unknown_checkpoint(9)].map(api::FetchCheckpoint::new);
+    for (fetch, is_answered) in [(fetch, true), (other, false)] {
+        let fetch = hosts.send(ANN, fetch);
+        let checkpoint = hosts.ok(ANN, recovery.clone()).checkpoint;
+        hosts.ok(ANN, api::ConfirmCheckpoint::new(checkpoint));
+        assert_eq!(
+            matches!(hosts.response(ANN, fetch), Some(Ok(_))),
+            is_answered
+        );
+    }
+}
+
+#[test]
+fn preview_takes_no_names_from_the_downloaded_ledger() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.crash(BOB);
+    hosts.ok(
+        ANN,
+        api::Propose::new(ProposedChange::rename("ann", "trusted")),
+    );
+    let recovery = api::PrepareRecovery::new(vec!["trusted".into()]);
+    let checkpoint = hosts.ok(ANN, recovery).checkpoint;
+    hosts.ok(ANN, api::ConfirmCheckpoint::new(checkpoint));
+
+    hosts.start(BOB, Start::Resume);
+    let preview = hosts
+        .ok(BOB, api::FetchCheckpoint::new(checkpoint))
+        .unwrap();
+    assert_eq!(preview.voters, [named(ANN)]);
+}
+
+#[test]
+fn invitations_are_listed_in_the_order_of_their_expiry() {
+    let mut hosts = Hosts::founder();
+    for minutes in [3, 1, 5, 2, 4] {
+        hosts.ok(ANN, api::Invite::new().with_lifetime_ms(minutes * 60_000));
+    }
+    let invitations = hosts.ok(ANN, api::ListInvitations::new());
+    assert!(invitations.is_sorted_by_key(|invitation| invitation.expires_at));
+}
+
+#[test]
+fn invitation_has_only_the_warnings_that_apply_to_its_role() {
+    let mut hosts = Hosts::pair();
+    let warning =
+        |hosts: &mut Hosts, role| hosts.ok(ANN, api::Invite::new().with_role(role)).warning;
+    hosts.ok(
+        ANN,
+        api::SetAddresses::new(vec!["ann.example.org:7700".into()]),
+    );
+    assert_eq!(warning(&mut hosts, InvitedRole::Voter), None);
+
+    for bot in 2..5 {
+        hosts.ok(ANN, admission(bot));
+    }
+    assert!(
+        warning(&mut hosts, InvitedRole::Learner)
+            .unwrap()
+            .contains("limit of 3 proposals")
+    );
+    assert_eq!(warning(&mut hosts, InvitedRole::Rejoin), None);
+
+    hosts.ok(ANN, api::SetAddresses::new(Vec::new()));
+    assert!(
+        warning(&mut hosts, InvitedRole::Rejoin)
+            .unwrap()
+            .contains("only dials")
+    );
+}
+
+#[test]
+fn receipt_names_the_new_proposal_or_says_that_it_is_unconfirmed() {
+    let mut hosts = Hosts::pair();
+    assert!(
+        hosts
+            .ok(ANN, admission(CAT))
+            .message
+            .ends_with("It is proposal 2.")
+    );
+    hosts.net.set_disk_stalled(at(BOB), true);
+    let request = hosts.send(ANN, admission(4));
+    hosts.send(ANN, api::Stop::new());
+    let Ok(api::Response::Propose(receipt)) = hosts.wait(ANN, request) else {
+        panic!("the submission is pending");
+    };
+    assert!(receipt.message.contains("have not confirmed"));
+}
+
+#[test]
+fn check_mentions_an_open_proposal_only_if_its_details_differ() {
+    let mut hosts = Hosts::pair();
+    let admit_as = |name: &str| ProposedChange::admit(id(CAT), None, name);
+    hosts.ok(ANN, api::Propose::new(admit_as("cat")));
+    for (name, warnings) in [("cat", 0), ("kitty", 1)] {
+        assert_eq!(
+            hosts.ok(ANN, api::CheckProposal::new(admit_as(name))).len(),
+            warnings
+        );
+    }
+}
+
+#[test]
+fn pause_after_a_restore_says_that_there_is_no_other_member() {
+    let mut hosts = Hosts::founder();
+    hosts.restore();
+    assert!(
+        hosts
+            .status(ANN)
+            .paused
+            .unwrap()
+            .contains("lists no other member")
+    );
+}

@@ -2,8 +2,11 @@
 //! peers.
 
 mod applicant;
+mod dialling;
 mod handshakes;
+mod heads;
 mod host;
+mod posts;
 mod queues;
 mod restricted;
 
@@ -67,4 +70,15 @@ fn remove(node: &mut Host, seed: u8) -> Drained {
         node,
         api::ProposedChange::remove(id(seed).to_string(), None),
     )
+}
+
+/// Moves `node` to a new branch, on which the keys `voters` vote.
+fn recover(node: &mut Host, voters: &[u8]) -> Drained {
+    let voters = voters.iter().map(|seed| id(*seed).to_string());
+    let response = node.call(T0, api::PrepareRecovery::new(voters.collect()));
+    let Ok(api::Response::PrepareRecovery(preview)) = response else {
+        panic!("{response:?}");
+    };
+    node.request(T0, api::ConfirmCheckpoint::new(preview.checkpoint));
+    node.drain(T0)
 }

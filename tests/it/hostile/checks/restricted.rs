@@ -107,7 +107,7 @@ fn lingering_link_of_a_removed_member_carries_no_posts_or_data() {
 }
 
 /// Returns a node with the learners 2 and 3, whose community has moved to the next version.
-fn outdated_node() -> Host {
+pub(super) fn outdated_node(restart_options: Options) -> Host {
     let mut options = Options::default();
     options.start = create();
     options.simulate_next_version = true;
@@ -119,12 +119,12 @@ fn outdated_node() -> Host {
     let items = changes
         .map(|change| decide(&mut node, change).written)
         .concat();
-    Host::open(Options::default(), 1, 9, items).expect("the storage is intact")
+    Host::open(restart_options, 1, 9, items).expect("the storage is intact")
 }
 
 #[test]
-fn outdated_node_keeps_only_the_newest_link_of_a_member_and_only_for_five_seconds() {
-    let mut node = outdated_node();
+pub(super) fn outdated_node_keeps_only_the_newest_link_of_a_member_and_only_for_five_seconds() {
+    let mut node = outdated_node(Options::default());
     assert_eq!(open_restricted(&mut node, 2), []);
     for seed in [2, 3] {
         assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);

@@ -9,6 +9,7 @@ mod items;
 mod ledgers;
 mod signing;
 mod timers;
+mod warnings;
 
 use std::sync::LazyLock;
 use std::time::Duration;

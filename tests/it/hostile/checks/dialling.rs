@@ -1,0 +1,207 @@
+//! Whom a node dials as members, roles and branches change.
+
+use super::restricted::outdated_node;
+use super::*;
+
+/// Returns the only member of a community, which has addresses for the keys 2 to 7.
+fn node_with_addresses() -> Host {
+    founder_with(|options| {
+        options.start = create();
+        options.peers = (2..8).map(|seed| (id(seed), "somewhere".into())).collect();
+    })
+}
+
+/// Admits a learner, and returns the dials that follow at once.
+fn admit(node: &mut Host, seed: u8) -> Vec<LinkId> {
+    decide(node, api::ProposedChange::admit(id(seed), None, "")).dialled
+}
+
+fn end(node: &mut Host, link: LinkId) -> Drained {
+    node.input(T0, Input::Disconnected(link));
+    node.drain(T0)
+}
+
+fn config_of(node: &Host, seed: u8) -> LinkConfig {
+    let ledger = node.ledger().expect("the node has a ledger");
+    LinkConfig::new(&identity(seed), ledger.genesis().community())
+}
+
+/// Answers the dial `id` as the key 2, and refuses the node as unknown. Returns the kind of link
+/// that it has asked for.
+fn refuse(node: &mut Host, id: LinkId) -> LinkKind {
+    let link = Link::accept(
+        Arc::new(config_of(node, 2)),
+        T0,
+        [5; 32],
+        ChannelBinding::None,
+    )
+    .into();
+    let mut peer = ScriptedPeer { link, id };
+    node.input(T0, Input::Dialled(id, ChannelBinding::None));
+    exchange(node, &mut peer, T0);
+    let kind = peer.link.peer().expect("the node has authenticated").kind;
+
+    assert_eq!(
+        peer.link
+            .refuse(T0, CloseCode::UnknownMember, Duration::ZERO),
+        Ok(())
+    );
+    exchange(node, &mut peer, T0);
+    kind
+}
+
+/// Asks for a member link as the key `seed`, which is on another branch.
+fn dial_across_branches(node: &mut Host, seed: u8) -> ScriptedPeer {
+    let mut params = PeerParams::default();
+    params.branch_height = 9;
+    params.branch_id = [7; 32];
+    let config = config_of(node, seed)
+        .with_params(params)
+        .expect("there are no credentials");
+    let link = Link::dial(
+        Arc::new(config),
+        T0,
+        [seed; 32],
+        ChannelBinding::None,
+        id(1),
+    )
+    .into();
+    let mut peer = ScriptedPeer {
+        link,
+        id: node.accept(T0),
+    };
+    exchange(node, &mut peer, T0);
+    peer
+}
+
+#[test]
+fn voter_dials_another_voter_although_learners_fill_its_four_places() {
+    let mut node = node_with_addresses();
+    // A node without any link would dial everybody.
+    admit(&mut node, 10);
+    link_as(&mut node, 10, LinkKind::Member);
+    let dials = [2, 3, 4, 5, 6].map(|seed| admit(&mut node, seed).len());
+    assert_eq!(dials, [1, 1, 1, 1, 0]);
+
+    let voter = api::ProposedChange::admit(id(7), Some(api::MemberRole::Voter), "");
+    assert_eq!(decide(&mut node, voter).dialled.len(), 1);
+}
+
+#[test]
+fn member_is_not_dialled_while_it_has_a_link_across_branches() {
+    let mut node = node_with_addresses();
+    let failed = admit(&mut node, 2)[0];
+    end(&mut node, failed);
+    let peer = dial_across_branches(&mut node, 2);
+    assert_eq!(run_timers(&mut node, at(2_000)).dialled, []);
+    assert_eq!(admit(&mut node, 3).len(), 1, "other members are dialled");
+    assert_eq!(end(&mut node, peer.id).dialled.len(), 1);
+}
+
+#[test]
+fn link_across_branches_needs_a_slot() {
+    for (slots, is_open) in [(0, false), (1, true)] {
+        let mut node = founder_with(|options| options.limits.max_restricted_links = slots);
+        assert_eq!(dial_across_branches(&mut node, 2).link.is_open(), is_open);
+    }
+}
+
+#[test]
+fn recovery_ends_backoffs_and_restricted_links_but_no_pending_dial() {
+    let mut node = node_with_addresses();
+    let [failed, _] = [2, 3].map(|seed| admit(&mut node, seed)[0]);
+    end(&mut node, failed);
+    let stranger = link_as(&mut node, 10, LinkKind::Restricted);
+
+    let drained = recover(&mut node, &[1]);
+    assert_eq!(drained.closed, [stranger.id]);
+    assert_eq!(drained.dialled.len(), 1);
+}
+
+#[test]
+fn backoff_and_refusal_of_a_member_are_forgotten_only_at_its_removal() {
+    for (removed, dials, kind) in [(2, 1, LinkKind::Member), (10, 0, LinkKind::Restricted)] {
+        let mut node = node_with_addresses();
+        admit(&mut node, 10);
+        let link = admit(&mut node, 2)[0];
+        refuse(&mut node, link);
+
+        assert_eq!(remove(&mut node, removed).dialled, []);
+        let mut dialled = admit(&mut node, removed);
+        assert_eq!(dialled.len(), dials);
+        dialled.extend(run_timers(&mut node, at(2_000)).dialled);
+        assert_eq!(refuse(&mut node, dialled[0]), kind);
+    }
+}
+
+#[test]
+fn unsupported_address_of_a_member_is_forgotten_at_its_removal() {
+    let mut node = node_with_addresses();
+    let link = admit(&mut node, 2)[0];
+    node.input(T0, Input::Unsupported(link, String::new()));
+    remove(&mut node, 2);
+    assert_eq!(admit(&mut node, 2).len(), 1);
+}
+
+#[test]
+fn challenges_of_a_member_are_forgotten_only_at_its_removal() {
+    for (removed, is_open) in [(2, true), (3, false)] {
+        let mut node = sole_voter(&[2, 3]);
+        let first = link_as(&mut node, 2, LinkKind::Member);
+        end(&mut node, first.id);
+        remove(&mut node, removed);
+        admit(&mut node, removed);
+
+        // This handshake repeats the challenge of the first.
+        let mut second = accept(&mut node, 2, LinkKind::Member, None);
+        exchange(&mut node, &mut second, T0);
+        assert_eq!(second.link.is_open(), is_open);
+    }
+}
+
+#[test]
+fn source_of_a_checkpoint_keeps_its_handshake_and_its_redial_when_the_members_change() {
+    let mut node = sole_voter(&[]);
+    let checkpoint = api::Checkpoint {
+        height: 9,
+        ..node.ledger().unwrap().tip()
+    };
+    let source = format!("{}@somewhere", id(2));
+    node.request(
+        T0,
+        api::FetchCheckpoint::new(checkpoint).with_source(source),
+    );
+    let link = node.drain(T0).dialled[0];
+    node.input(T0, Input::Dialled(link, ChannelBinding::None));
+
+    admit(&mut node, 3);
+    assert_eq!(end(&mut node, link).reasons(), [CloseReason::Disconnected]);
+    assert_eq!(run_timers(&mut node, at(2_000)).dialled.len(), 1);
+}
+
+#[test]
+fn outdated_node_asks_for_a_restricted_link() {
+    let mut options = Options::default();
+    options.peers = vec![(id(2), "somewhere".into())];
+    let mut node = outdated_node(options);
+    let link = run_timers(&mut node, at(2_000)).dialled[0];
+    assert_eq!(refuse(&mut node, link), LinkKind::Restricted);
+}
+
+#[test]
+fn unpinned_member_that_stays_unreachable_is_reported_only_for_a_failed_handshake() {
+    let mut node = node();
+    node.call(T0, api::Events::new()).unwrap();
+    dial(&mut node, 2);
+    node.call(T0, disconnect_request(2)).unwrap();
+
+    let link = run_timers(&mut node, at(10_000)).dialled[0];
+    assert_eq!(end(&mut node, link).delivered, []);
+
+    let link = run_timers(&mut node, at(20_000)).dialled[0];
+    node.input(T0, Input::Dialled(link, ChannelBinding::None));
+    assert!(matches!(
+        end(&mut node, link).delivered[..],
+        [api::Event::LinkDown { .. }]
+    ));
+}
