@@ -142,6 +142,12 @@ impl Host {
             .expect("the output queue has room");
     }
 
+    /// Passes `input` at [`T0`], with a wall clock that has been set to `wall`.
+    pub(crate) fn input_with_wall_clock(&mut self, wall: UnixMillis, input: Input) {
+        let result = self.node.handle(Now { instant: T0, wall }, input);
+        result.expect("the output queue has room");
+    }
+
     #[track_caller]
     pub(crate) fn receive(&mut self, now: Instant, link: LinkId, bytes: &[u8]) {
         self.input(now, Input::Bytes(link, Bytes::copy_from_slice(bytes)));

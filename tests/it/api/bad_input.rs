@@ -181,6 +181,8 @@ fn flood_of_requests_or_subscriptions_is_limited() {
             hosts.send(ANN, request.clone());
         }
         assert_eq!(hosts.error(ANN, request.clone()).kind, ErrorKind::Busy);
+        let has_room = hosts.call(ANN, api::GetTime::new()).is_ok();
+        assert_eq!(has_room, matches!(request, Request::Subscribe(_)));
         hosts.ok(ANN, api::Cancel::new(first));
         let accepted = hosts.send(ANN, request);
         assert!(!matches!(hosts.response(ANN, accepted), Some(Err(_))));

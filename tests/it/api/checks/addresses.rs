@@ -158,3 +158,66 @@ fn former_member_dials_nobody_and_reports_no_presence() {
     assert_eq!(hosts.dials(BOB), dials);
     assert_eq!(hosts.event_names(BOB, feed, "presence").len(), 0);
 }
+
+fn stored_addresses(hosts: &Hosts, bot: usize) -> Vec<StorageItem> {
+    let items = hosts.net.stored_items(at(bot));
+    items
+        .filter(|item| item.key.starts_with(b"addresses/"))
+        .cloned()
+        .collect()
+}
+
+#[test]
+fn fallback_does_not_replace_signed_addresses() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    admit(&mut hosts, CAT);
+    let signed = stored_addresses(&hosts, CAT);
+    hosts.ok(CAT, api::Leave::new());
+    admit(&mut hosts, CAT);
+    hosts.ok(ANN, api::Vote::new("3", Choice::Yes));
+    hosts.ok(CAT, api::Ready::new());
+    assert_eq!(stored_addresses(&hosts, CAT), signed);
+}
+
+#[test]
+fn fallback_that_leaves_before_the_admission_is_forgotten() {
+    let mut hosts = Hosts::pair();
+    admit(&mut hosts, CAT);
+    hosts.ok(BOB, api::Vote::new("2", Choice::Yes));
+    hosts.run(5 * SECOND);
+    admit(&mut hosts, DAN);
+    hosts.ok(CAT, api::Leave::new());
+    hosts.ok(BOB, api::Vote::new("3", Choice::Yes));
+    hosts.run(5 * SECOND);
+    assert_eq!(stored_addresses(&hosts, DAN).len(), 2);
+}
+
+#[test]
+fn member_is_not_named_as_its_own_fallback() {
+    let mut hosts = Hosts::default();
+    let sent = SentFallbacks::start(&mut hosts, ANN, create());
+    admit(&mut hosts, BOB);
+    admit(&mut hosts, CAT);
+    sent.take();
+
+    // Bob stays present while a copy without storage asks for the ledger.
+    let invitation = hosts.ok(ANN, api::Invite::new().with_role(InvitedRole::Rejoin));
+    let copy = hosts.net.copy_bot(at(BOB));
+    hosts.net.crash(copy);
+    hosts.net.erase_items(copy, b"");
+    hosts
+        .net
+        .reconfigure(copy, move |options| options.start = join(&invitation));
+    hosts.net.try_restart(copy).unwrap();
+    hosts.run(SECOND);
+    assert_eq!(sent.take(), [[id(CAT)]]);
+}
+
+#[test]
+fn end_of_a_download_keeps_the_member_link_with_its_source() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    let feed = hosts.subscribe(BOB, api::Events::new());
+    let fetch = api::FetchCheckpoint::new(unknown_checkpoint(9));
+    hosts.error(BOB, fetch.with_source("ann@ann".to_string()));
+    assert_eq!(hosts.event_names(BOB, feed, "link").len(), 0);
+}

@@ -203,3 +203,62 @@ fn full_quota_suggests_a_proposal_in_a_community_with_voting() {
             .ends_with("propose a higher quota")
     );
 }
+
+#[test]
+fn member_that_holds_up_the_most_deletions_is_listed_first() {
+    for [less, more] in [[BOB, CAT], [CAT, BOB]] {
+        let mut hosts = Hosts::fixed(3);
+        for (bot, key) in [(less, "a"), (more, "b"), (more, "c")] {
+            hosts.ok(bot, put(key, Json::NULL));
+            hosts.run(SECOND);
+            hosts.ok(ANN, api::Delete::new("facts", key));
+        }
+        assert_eq!(hosts.status(ANN).quota.deletions[0].member, named(more));
+    }
+}
+
+#[test]
+fn renewal_is_no_revision() {
+    let mut hosts = Hosts::default();
+    let start = |hosts: &mut Hosts, bot| {
+        let mut options = options(bot, fixed(2));
+        options.quota.max_entries = 5;
+        options.peers = vec![(id(ANN), "ann".into())];
+        hosts.open(bot, options).unwrap();
+        hosts.ok(bot, api::Ready::new());
+    };
+    start(&mut hosts, ANN);
+    start(&mut hosts, BOB);
+    hosts.ok(ANN, put("tea", Json::NULL));
+    hosts.ok(BOB, api::Stop::new());
+
+    // To collect these deletions, Ann has to renew the older value.
+    for key in (0..20).map(|key| key.to_string()) {
+        hosts.ok(ANN, put(&key, Json::NULL));
+        hosts.ok(ANN, api::Delete::new("facts", key));
+    }
+    start(&mut hosts, BOB);
+    for bot in [ANN, BOB] {
+        assert_eq!(hosts.ok(bot, api::History::new("facts", "tea")).len(), 1);
+    }
+}
+
+#[test]
+fn pause_blames_the_other_clocks_only_if_they_are_far_ahead() {
+    for (ahead_secs, is_blamed) in [(-3_600, false), (5, false), (3_600, true)] {
+        // Since both have entries from tomorrow, neither redates its own.
+        let mut hosts = Hosts::fixed(2);
+        for bot in [ANN, BOB] {
+            hosts.net.set_clock_offset(at(bot), 86_400_000);
+        }
+        for bot in [ANN, BOB] {
+            hosts.ok(bot, put(&bot.to_string(), Json::NULL));
+        }
+        hosts.run(3 * SECOND);
+        hosts.net.set_clock_offset(at(ANN), 0);
+        hosts.net.set_clock_offset(at(BOB), ahead_secs * 1_000);
+        hosts.run(10 * SECOND);
+        let pause = hosts.status(ANN).paused.unwrap();
+        assert_eq!(pause.contains("community is ahead"), is_blamed, "{pause}");
+    }
+}

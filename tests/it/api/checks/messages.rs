@@ -242,3 +242,44 @@ fn head_reports_the_last_post_of_the_previous_run() {
     hosts.start(ANN, Start::Resume);
     assert_eq!(hosts.net.node(at(ANN)).heads().state().last_post, 1);
 }
+
+#[test]
+fn clock_step_before_a_message_does_not_count_towards_its_correction() {
+    let mut hosts = Hosts::isolated(2);
+    hosts.net.set_clock_offset(at(ANN), 4_000);
+    hosts.ok(ANN, note_to_self(20));
+    hosts.net.set_clock_offset(at(ANN), 8_000);
+    assert_eq!(seconds_until_expiry(&mut hosts), Some(16));
+}
+
+#[test]
+fn message_whose_lifetime_is_over_gets_no_new_expiry() {
+    let mut hosts = Hosts::isolated(2);
+    hosts.ok(ANN, note_to_self(10));
+    hosts.net.set_clock_offset(at(ANN), -30_000);
+    hosts.run(15 * SECOND);
+    hosts.net.set_clock_offset(at(ANN), -20_000);
+    assert_eq!(seconds_until_expiry(&mut hosts), Some(15));
+}
+
+#[test]
+fn missed_post_is_reported_unless_its_author_has_become_a_reader() {
+    for (is_demoted, gaps) in [(false, 1), (true, 0)] {
+        let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+        let news = hosts.subscribe(ANN, api::Subscribe::new("news"));
+        hosts.ok(BOB, publish("news", json("received")));
+        hosts.run(SECOND);
+        hosts.net.partition(&[&[at(ANN)], &[at(BOB)]]);
+        hosts.ok(BOB, publish("news", json("missed")));
+        hosts.run(400 * SECOND);
+
+        if is_demoted {
+            let demotion = ProposedChange::set_role("bob", MemberRole::Reader, None);
+            hosts.ok(ANN, api::Propose::new(demotion));
+        }
+        hosts.net.heal();
+        hosts.run(400 * SECOND);
+        let events = hosts.event_names(ANN, news, "");
+        assert_eq!(events[1..], ["post_gap"][..gaps]);
+    }
+}

@@ -399,3 +399,71 @@ fn pause_after_a_restore_says_that_there_is_no_other_member() {
             .contains("lists no other member")
     );
 }
+
+#[test]
+fn proposals_of_a_former_voter_do_not_delay_its_applicants() {
+    let mut hosts = Hosts::pair();
+    for bot in 2..5 {
+        hosts.ok(ANN, admission(bot));
+    }
+    hosts.ok(ANN, api::Resign::new());
+    let warning = hosts.ok(ANN, api::Invite::new()).warning;
+    assert!(!warning.unwrap_or_default().contains("proposals"));
+}
+
+#[test]
+fn cancelled_submission_ends_without_an_event() {
+    let mut hosts = Hosts::pair();
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.net.set_disk_stalled(at(BOB), true);
+    let request = hosts.send(ANN, admission(CAT));
+    hosts.ok(ANN, api::Cancel::new(request));
+    hosts.run(11 * SECOND);
+    hosts.net.set_disk_stalled(at(BOB), false);
+    hosts.run(10 * SECOND);
+    hosts.ok(ANN, api::GetProposal::new("2"));
+    assert_eq!(hosts.event_names(ANN, feed, "submission").len(), 0);
+}
+
+#[test]
+fn timeout_of_a_new_voter_says_that_only_its_vote_is_missing() {
+    let mut hosts = Hosts::founder();
+    let invitation = hosts.ok(ANN, api::Invite::new().with_role(InvitedRole::Voter));
+    hosts.net.set_disk_latency(SECOND / 2);
+    hosts.start(BOB, join(&invitation));
+    let ready = api::Ready::new().with_timeout_ms(200);
+    let timeouts = (0..100).map_while(|_| hosts.call(BOB, ready.clone()).err());
+    let message = timeouts.last().unwrap().message;
+    assert!(message.contains("taken up its vote"), "{message}");
+}
+
+#[test]
+fn receipt_of_a_bot_that_has_become_outdated_asks_for_an_upgrade() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.crash(BOB);
+    let mut upgraded = options(ANN, Start::Resume);
+    upgraded.simulate_next_version = true;
+    hosts.open(ANN, upgraded).unwrap();
+    let mut rules = hosts.ok(ANN, api::GetRules::new());
+    rules.protocol_version += 1;
+    hosts.ok(ANN, api::Propose::new(ProposedChange::amend(rules)));
+
+    hosts.start(BOB, Start::Resume);
+    let message = hosts.ok(BOB, api::Leave::new()).message;
+    assert!(message.contains("after you upgrade"), "{message}");
+}
+
+#[test]
+fn ambiguous_name_is_not_looked_up_among_former_members() {
+    let mut hosts = Hosts::founder();
+    for bot in [BOB, CAT] {
+        hosts.ok(
+            ANN,
+            api::Propose::new(ProposedChange::admit(id(bot), None, "twin")),
+        );
+    }
+    assert_eq!(
+        hosts.error(ANN, api::PurgeHistory::new("twin")).kind,
+        Ambiguous
+    );
+}

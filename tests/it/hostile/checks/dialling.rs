@@ -52,9 +52,13 @@ fn refuse(node: &mut Host, id: LinkId) -> LinkKind {
 
 /// Asks for a member link as the key `seed`, which is on another branch.
 fn dial_across_branches(node: &mut Host, seed: u8) -> ScriptedPeer {
+    dial_on_branch(node, seed, 9, [7; 32])
+}
+
+fn dial_on_branch(node: &mut Host, seed: u8, height: u32, block: [u8; 32]) -> ScriptedPeer {
     let mut params = PeerParams::default();
-    params.branch_height = 9;
-    params.branch_id = [7; 32];
+    params.branch_height = height;
+    params.branch_id = block;
     let config = config_of(node, seed)
         .with_params(params)
         .expect("there are no credentials");
@@ -162,16 +166,7 @@ fn challenges_of_a_member_are_forgotten_only_at_its_removal() {
 #[test]
 fn source_of_a_checkpoint_keeps_its_handshake_and_its_redial_when_the_members_change() {
     let mut node = sole_voter(&[]);
-    let checkpoint = api::Checkpoint {
-        height: 9,
-        ..node.ledger().unwrap().tip()
-    };
-    let source = format!("{}@somewhere", id(2));
-    node.request(
-        T0,
-        api::FetchCheckpoint::new(checkpoint).with_source(source),
-    );
-    let link = node.drain(T0).dialled[0];
+    let link = fetch(&mut node);
     node.input(T0, Input::Dialled(link, ChannelBinding::None));
 
     admit(&mut node, 3);
@@ -204,4 +199,61 @@ fn unpinned_member_that_stays_unreachable_is_reported_only_for_a_failed_handshak
         end(&mut node, link).delivered[..],
         [api::Event::LinkDown { .. }]
     ));
+}
+
+/// Starts to fetch an unknown checkpoint from the key 2, and returns the dial.
+fn fetch(node: &mut Host) -> LinkId {
+    let tip = node.ledger().expect("the node has a ledger").tip();
+    let fetch = api::FetchCheckpoint::new(api::Checkpoint { height: 9, ..tip });
+    node.request(T0, fetch.with_source(format!("{}@somewhere", id(2))));
+    node.drain(T0).dialled[0]
+}
+
+#[test]
+fn end_of_a_download_keeps_other_restricted_links() {
+    let mut node = sole_voter(&[]);
+    fetch(&mut node);
+    run_timers(&mut node, at(59_000));
+    let stranger = link_as(&mut node, 10, LinkKind::Restricted);
+    let drained = run_timers(&mut node, at(60_000));
+    assert_eq!(drained.responses.len(), 1);
+    assert!(!drained.closed.contains(&stranger.id));
+}
+
+#[test]
+fn inbound_link_from_the_source_of_a_checkpoint_does_not_end_its_backoff() {
+    let mut node = sole_voter(&[]);
+    let link = fetch(&mut node);
+    end(&mut node, link);
+    for millis in [10_000, 20_000, 40_000] {
+        let link = run_timers(&mut node, at(millis)).dialled[0];
+        end(&mut node, link);
+    }
+    let inbound = link_as(&mut node, 2, LinkKind::Restricted);
+    assert_eq!(end(&mut node, inbound.id).dialled, []);
+    assert_eq!(run_timers(&mut node, at(41_000)).dialled, []);
+}
+
+#[test]
+fn only_a_voter_has_extra_places_for_voters() {
+    let dials = [&[1, 7][..], &[7]].map(|voters| {
+        let mut node = node_with_addresses();
+        let seeds = [2, 3, 4, 5, 6, 7, 10];
+        let mut pending = seeds.map(|seed| admit(&mut node, seed)).concat();
+        pending.extend(recover(&mut node, voters).dialled);
+
+        // A node without any link would dial everybody.
+        let branch = node.ledger().unwrap().tip();
+        dial_on_branch(
+            &mut node,
+            10,
+            branch.height.try_into().unwrap(),
+            branch.id.0,
+        );
+        while let Some(link) = pending.pop() {
+            pending.extend(end(&mut node, link).dialled);
+        }
+        run_timers(&mut node, at(4_000)).dialled.len()
+    });
+    assert_eq!(dials, [5, 4]);
 }

@@ -118,3 +118,30 @@ fn silent_neighbour_without_a_head_is_reported_as_a_callee() {
     let mut events = (1..20).flat_map(|secs| run_timers(&mut node, at(secs * 1_000)).delivered);
     assert!(events.any(|event| event.name() == "call_result"));
 }
+
+#[test]
+fn head_of_an_online_voter_restores_the_quorum_at_once() {
+    let mut node = founder();
+    let mut options = Options::default();
+    options.start = interbot::Start::Genesis(Box::new(node.ledger().unwrap().genesis().clone()));
+    let [mut astray, mut returned] = [(); 2].map(|()| Host::start(options.clone(), 2, 9));
+    recover(&mut astray, &[2, 3]);
+    // Each new address raises the version of the HEAD.
+    for step in 1..5 {
+        returned.request(T0, api::SetAddresses::new(vec![format!("host{step}")]));
+        run_timers(&mut returned, at(step * 2_000));
+    }
+
+    let mut relay = link_as(&mut node, 3, LinkKind::Member);
+    for (mut voter, is_reachable) in [(astray, false), (returned, true)] {
+        send(
+            &mut node,
+            &mut relay,
+            &relayed(latest_head(&mut voter, 2), 1),
+        );
+        assert_eq!(
+            node.health().unwrap().reachable.contains(&id(2)),
+            is_reachable
+        );
+    }
+}

@@ -88,3 +88,59 @@ fn each_seed_creates_another_community() {
     });
     assert_ne!(first, second);
 }
+
+#[test]
+fn accepted_stream_that_stays_silent_times_out() {
+    let mut node = node();
+    let link = node.accept(T0);
+    assert_eq!(run_timers(&mut node, at(60_000)).closed, [link]);
+}
+
+#[test]
+fn monitor_sees_the_start_and_the_end_of_its_node() {
+    #[derive(Debug, Default)]
+    struct Hooks(std::sync::Mutex<Vec<&'static str>>);
+
+    impl interbot::Monitor for Hooks {
+        fn on_open(&self, _: &[interbot::StorageItem]) {
+            self.0.lock().unwrap().push("open");
+        }
+
+        fn on_drop(&self) {
+            self.0.lock().unwrap().push("drop");
+        }
+    }
+
+    let hooks = Arc::new(Hooks::default());
+    drop(node_with(|options| options.monitors.push(hooks.clone())));
+    assert_eq!(*hooks.0.lock().unwrap(), ["open", "drop"]);
+}
+
+#[test]
+fn step_of_the_wall_clock_takes_effect_with_any_input_unless_the_node_has_stopped() {
+    let expiry = interbot::UnixMillis(crate::host::WALL_T0.0 + 3_600_000);
+    for has_stopped in [false, true] {
+        let mut node = node();
+        let link = node.accept(T0);
+        let entry = api::BatchEntry::new("tea", Json::NULL).with_expires_at(expiry);
+        node.request(T0, api::PutBatch::new("facts", vec![entry]));
+        node.call(T0, api::Watch::new("facts")).unwrap();
+        if has_stopped {
+            node.call(T0, api::Stop::new()).unwrap();
+        }
+        node.input_with_wall_clock(expiry, Input::Written(link, 0));
+        assert_eq!(discard_actions(&mut node).0 == 0, has_stopped);
+    }
+}
+
+#[test]
+fn node_that_is_shutting_down_has_no_timer_for_a_redial() {
+    let mut node = node();
+    let link = dial(&mut node, 2);
+    node.input(T0, Input::Disconnected(link));
+    // This write is never confirmed, so the shutdown does not end.
+    node.request(T0, api::Put::new("facts", "tea", Json::NULL));
+    node.input(T0, Input::ShutDown);
+    node.input(at(4_000), Input::Timeout);
+    assert!(discard_actions(&mut node).1 > Some(at(4_005)));
+}

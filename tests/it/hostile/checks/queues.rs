@@ -53,16 +53,17 @@ fn shutdown_behind_a_crowded_output_queue_loses_no_write() {
 fn no_open_link_is_read_while_too_many_posts_wait_for_storage() {
     let mut node = node();
     node.call(T0, api::Subscribe::new("")).unwrap();
-    let mut peer = connect(&mut node, 2);
+    let [mut peer, idle] = [2, 3].map(|seed| connect(&mut node, seed));
     node.accept(T0);
-    let mut author = author(2, 1);
+    // Posts are not relayed to their author, whose link therefore stays idle.
+    let mut author = author(3, 1);
     for _ in 0..70 {
         let post = author.sign(crate::POST_TIME, "", &vec![b'1'; MAX_POST_BODY]);
         peer.link.send(T0, post.message()).unwrap();
     }
     node.receive(T0, peer.id, &peer.link.take_output());
     let drained = node.drain(T0);
-    assert_eq!([drained.paused, drained.resumed], [[peer.id]; 2]);
+    assert_eq!([drained.paused, drained.resumed], [[peer.id, idle.id]; 2]);
 }
 
 /// Makes `count` calls of 16 KiB to the member 2, which does not read them.
@@ -155,4 +156,50 @@ fn membership_message_closes_a_link_in_a_community_without_voting() {
         send(&mut node, &mut peer, &message).reasons(),
         [PeerError::BadMessage.into()]
     );
+}
+
+#[test]
+fn completed_write_releases_queued_messages_at_once() {
+    let mut node = node();
+    let link = connect(&mut node, 2).id;
+    let in_flight = queue_calls(&mut node, 4).sent[&link].len();
+    node.input(T0, Input::Written(link, in_flight));
+    assert!(in_flight + node.drain(T0).sent[&link].len() > 64 * 1024);
+}
+
+#[test]
+fn stop_ends_as_soon_as_the_last_post_is_written() {
+    let mut node = node();
+    let link = connect(&mut node, 2).id;
+    node.request(T0, publish_request(b"1"));
+    node.request(T0, api::Stop::new());
+    let drained = node.drain_stalled(T0, |_| true);
+    assert_eq!(drained.closed, []);
+    node.input(T0, Input::Written(link, drained.sent[&link].len()));
+    assert_eq!(node.drain(T0).closed, [link]);
+}
+
+#[test]
+fn messages_for_one_link_take_one_place_in_the_output_queue() {
+    let mut node = node_with(|options| options.limits.max_queued_outputs = 8);
+    connect(&mut node, 2);
+    for _ in 0..10 {
+        node.request(T0, api::Call::new("echo").with_member(id(2).to_string()));
+    }
+    assert!(node.try_accept(T0).is_ok());
+}
+
+#[test]
+fn messages_that_were_held_for_the_ledger_are_sent_when_the_hold_ends() {
+    let mut node = sole_voter(&[2]);
+    let link = link_as(&mut node, 2, LinkKind::Member).id;
+    let in_flight = queue_calls(&mut node, 12).sent[&link].len();
+
+    // The hold lasts as long again as the backlog has existed.
+    let rename = api::ProposedChange::rename(id(2).to_string(), "bob");
+    node.request(at(10), api::Propose::new(rename));
+    node.drain(at(10));
+    node.input(at(10), Input::Written(link, in_flight));
+    run_timers(&mut node, at(19));
+    assert!(run_timers(&mut node, at(20)).sent[&link].len() > 64 * 1024);
 }

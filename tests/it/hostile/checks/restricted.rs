@@ -146,3 +146,16 @@ pub(super) fn outdated_node_keeps_only_the_newest_link_of_a_member_and_only_for_
         [CloseReason::Local(CloseCode::Version); 2]
     );
 }
+
+#[test]
+fn outdated_node_resumes_a_link_that_was_over_its_rate_limit() {
+    let mut options = Options::default();
+    options.limits.link_message_rate = Rate::new(100, 100);
+    let mut node = outdated_node(options);
+    let mut peer = link_as(&mut node, 2, LinkKind::Restricted);
+    let anchor = node.ledger().unwrap().tip();
+    let request = bytes_of(|out| MembershipMessage::GetBlocks { from: 0, anchor }.encode(out));
+    send(&mut node, &mut peer, &request);
+    assert_eq!(send(&mut node, &mut peer, &request).paused, [peer.id]);
+    assert_eq!(run_timers(&mut node, at(2_000)).resumed, [peer.id]);
+}
