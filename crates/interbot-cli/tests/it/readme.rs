@@ -155,3 +155,14 @@ fn demo_prints_what_the_readme_shows() {
         "{printed}"
     );
 }
+
+/// Git on Windows checks a symbolic link out as a file that contains the path.
+#[test]
+fn text_of_the_demo_is_a_copy_of_the_licence() {
+    let text = Path::new(env!("CARGO_MANIFEST_DIR")).join("LICENSE-APACHE");
+    assert!(!text.is_symlink());
+    assert_eq!(
+        std::fs::read_to_string(text).unwrap(),
+        include_str!("../../../../LICENSE-APACHE")
+    );
+}
