@@ -7,19 +7,25 @@ use crate::time::UnixMillis;
 impl Heads {
     /// Notes that the link with `member` was lost. Its stored HEAD no longer shows it online.
     pub(crate) fn handle_link_lost(&mut self, member: &BotId) {
-        let Some(entry) = self.table.get_mut_by_id(member) else {
-            return self.local.refresh_early(self.now.instant);
-        };
-
         // A working link delivers each HEAD of its peer. One that has come only through relays
         // shows that its author has outlived the link.
-        if entry.hops == 0 {
+        if let Some(entry) = self.table.get_mut_by_id(member)
+            && entry.hops == 0
+        {
             entry.is_link_lost = true;
             entry.was_unreachable = true;
         }
+        self.handle_link_lost_by(member);
+    }
 
-        // H-3.5: a member that still runs takes this bot for offline too, and tells others so.
-        if !entry.head.state().is_stopped {
+    /// Notes that `peer` has lost its link with this bot. A member that still runs then takes this
+    /// bot for offline, and tells others so, until the next HEAD (H-3.5).
+    pub(crate) fn handle_link_lost_by(&mut self, peer: &BotId) {
+        let Some(index) = self.table.index_of(peer) else {
+            return;
+        };
+        let entry = self.table.get(index);
+        if entry.is_none_or(|entry| !entry.head.state().is_stopped) {
             self.local.refresh_early(self.now.instant);
         }
     }

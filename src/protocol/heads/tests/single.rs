@@ -177,6 +177,17 @@ fn report_of_a_lost_link_is_believed_only_with_the_first_head_of_a_member() {
 }
 
 #[test]
+fn lost_link_causes_a_head_only_if_its_peer_is_a_member() {
+    for (peer, expected) in [(3, 1), (8, 0)] {
+        let (mut heads, _) = bot();
+        let before = heads.version().seq;
+        heads.handle_link_lost(&id(peer));
+        heads.handle_timeout(now(60_000));
+        assert_eq!(heads.version().seq - before, expected);
+    }
+}
+
+#[test]
 fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
     let (mut heads, crypto) = bot();
     let third = head(3, (INCARNATION, 1), &default_state(), START);
