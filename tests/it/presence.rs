@@ -150,6 +150,23 @@ fn member_that_reconnects_to_a_hub_is_online_at_once_for_a_bot_that_started_mean
 }
 
 #[test]
+fn member_that_has_closed_its_link_with_a_hub_is_online_once_it_reconnects() {
+    let (mut net, bots) = line(3);
+    let disconnect = api::Disconnect::new(net.id(bots[1]).to_string());
+    net.call(bots[2], disconnect).expect("it is a member");
+    net.run_for(SECOND / 10);
+    net.partition(&[&[bots[2]]]);
+    net.restart(bots[0]);
+    net.run_for(MINUTE);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+
+    net.heal();
+    net.dial(bots[2], bots[1]);
+    net.run_for(2 * SECOND);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Online);
+}
+
+#[test]
 fn neighbours_that_lose_their_link_are_online_for_each_other_through_a_third() {
     // A restart gives the other bot a new HEAD before it notices the loss.
     for is_restarted in [false, true] {
