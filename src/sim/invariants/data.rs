@@ -395,11 +395,6 @@ impl DataModel {
         };
 
         for (slot, history) in &self.slots {
-            // What a void write uncovers depends on the bots' histories (E-11.2).
-            if history.writes.iter().any(may_be_void) {
-                continue;
-            }
-
             // Skip a slot that has passed this check, with no write or disturbance since. If no
             // write is certain to be on a disk of this group, the group may read anything.
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
@@ -408,7 +403,19 @@ impl DataModel {
                 continue;
             }
 
+            // What a void write uncovers depends on the bots' histories (E-11.2). That no longer
+            // matters once it is overwritten with a lasting value that has a later date.
             let candidates = history.candidates(net.now(), is_held);
+            let is_lasting = |id: &usize| {
+                let write = &history.writes[*id];
+                write.value.is_some() && !write.can_expire && !may_be_void(write)
+            };
+            let is_overwritten =
+                candidates.iter().all(is_lasting) && !net.disturbances().has_had_wrong_clock();
+            if !is_overwritten && history.writes.iter().any(may_be_void) {
+                continue;
+            }
+
             for &bot in bots {
                 let Slot { namespace, key, .. } = slot;
                 // Only a bot that has lost stored state may have to fetch a blob from the others.

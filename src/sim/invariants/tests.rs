@@ -659,7 +659,12 @@ fn cutoff_excuses_only_the_later_writes_of_its_subject() {
     let removal = ProposedChange::remove("cat", None);
     let demotion = ProposedChange::set_role("cat", api::MemberRole::Reader, None);
     for change in [removal, demotion] {
-        for (invariant, key) in [(NoResurrection, "early"), (NoLostWrites, "other")] {
+        for (invariant, key) in [
+            (NoResurrection, "early"),
+            (NoResurrection, "overwritten"),
+            (NoLostWrites, "new"),
+            (NoLostWrites, "other"),
+        ] {
             expect(invariant, key, async |sim, [ann, bob, cat]| {
                 cat.map("facts").put("early", &1).await.unwrap();
                 ann.map("facts").put("overwritten", &1).await.unwrap();
