@@ -391,7 +391,8 @@ impl DataModel {
         let may_be_void = |write: &Write| {
             let author = net.id(BotRef(write.author));
             let mut cutoffs = cutoffs.iter().filter(|(key, _)| *key == author);
-            cutoffs.any(|(_, cutoff)| write.latest_date >= *cutoff)
+            // A reader or former member cannot redate what it wrote with a wrong clock (E-7.1).
+            cutoffs.any(|(_, cutoff)| write.latest_date >= *cutoff || write.at.is_none())
         };
 
         for (slot, history) in &self.slots {
