@@ -260,6 +260,11 @@ fn reset_connections_lose_no_post() {
     play::<16>(4, Delivery::Complete, faults, |_| {});
 }
 
+#[test]
+fn invariants_hold_under_any_faults() {
+    play::<6>(24, Delivery::BestEffort, strategies::any_fault(), |_| {});
+}
+
 /// The script ends by suspending all hosts for hours, to let the time catch up with a fast clock. A
 /// post has then reached most bots, which deliver it afterwards but can no longer supply it.
 #[test]
@@ -283,6 +288,12 @@ fn suspension_between_arrival_and_delivery_excuses_a_post_that_is_not_forwarded(
             .await;
         posts.assert_recovered(&sim).await;
     });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn invariants_hold_under_many_more_faults() {
+    play::<8>(1_000, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
 /// Lets the running bots take turns to publish one post per second for a minute.
