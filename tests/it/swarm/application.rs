@@ -1,7 +1,7 @@
 //! A correct bot that uses every feature, and records what it sees.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use interbot::client::ClaimOutcome;
 use interbot::prelude::*;
@@ -39,6 +39,7 @@ pub(super) struct Application {
 }
 
 /// Counts the futures that have a clone of its `Arc`, and have neither ended nor been cancelled.
+/// It is shared through a second `Arc`, whose clones do not count.
 #[derive(Default)]
 struct Gauge(Arc<()>);
 
@@ -73,7 +74,7 @@ impl Application {
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock().unwrap()
     }
 
     pub(super) fn open_operations(&self) -> usize {
