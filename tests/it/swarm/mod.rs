@@ -15,6 +15,7 @@ mod owners;
 mod probe;
 mod schedule;
 
+use std::cell::Cell;
 use std::env;
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,15 @@ use self::schedule::{Recovery, Schedule};
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn run(schedule: &Schedule) -> Result<(), SimFailure> {
+/// How far a schedule that has passed was checked.
+#[derive(Clone, Copy, PartialEq)]
+enum Checked {
+    Completely,
+    /// Lost disks have left the members without a common ledger.
+    InvariantsOnly,
+}
+
+fn run(schedule: &Schedule) -> Result<Checked, SimFailure> {
     Sim::try_run(schedule.script.seed, async |sim| {
         let application = Application::install(&sim);
         owners::found(&sim, schedule).await;
@@ -39,7 +48,7 @@ fn run(schedule: &Schedule) -> Result<(), SimFailure> {
         let played = sim.play(&schedule.script, execute).await;
 
         if !owners::tend(&sim, schedule).await {
-            return;
+            return Checked::InvariantsOnly;
         }
         if schedule.recovery == Recovery::AfterScript {
             owners::recover(&sim, schedule).await;
@@ -48,11 +57,12 @@ fn run(schedule: &Schedule) -> Result<(), SimFailure> {
         let members = owners::Members::of(&sim).await;
         history::check(&sim, schedule, &members, &application, &played).await;
         probe::check(&sim, schedule, &members, &application).await;
+        Checked::Completely
     })
 }
 
 /// Runs the schedule of `seed`. If it fails, shrinks it and panics with the report.
-fn run_seed(seed: u64) {
+fn run_seed(seed: u64) -> Checked {
     let config = Config {
         cases: 1,
         rng_seed: RngSeed::Fixed(seed),
@@ -60,9 +70,14 @@ fn run_seed(seed: u64) {
         failure_persistence: None,
         ..Config::default()
     };
-    let result = TestRunner::new(config).run(&schedule::any(), |schedule| Ok(run(&schedule)?));
+    let checked = Cell::new(Checked::InvariantsOnly);
+    let result = TestRunner::new(config).run(&schedule::any(), |schedule| {
+        checked.set(run(&schedule)?);
+        Ok(())
+    });
+
     match result {
-        Ok(()) => {}
+        Ok(()) => checked.get(),
         Err(TestError::Abort(reason)) => panic!("seed {seed} has no schedule: {reason}"),
         Err(TestError::Fail(_, schedule)) => {
             println!("seed {seed} fails");
@@ -86,7 +101,8 @@ fn variable<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str) -> Option<T>
 
 #[test]
 fn guarantees_hold_for_a_few_seeds() {
-    (0..24).for_each(run_seed);
+    let complete = (0..24).filter(|seed| run_seed(*seed) == Checked::Completely);
+    assert!(complete.count() >= 20, "too many schedules end early");
 }
 
 /// Runs the seeds from `SWARM_SEED` on, for `SWARM_SECONDS`.
@@ -97,12 +113,13 @@ fn guarantees_hold_for_many_seeds() {
     let deadline = Instant::now() + SECOND * variable("SWARM_SECONDS").unwrap_or(600);
 
     let mut seed = first;
+    let mut incomplete = 0;
     while Instant::now() < deadline {
-        run_seed(seed);
+        incomplete += u64::from(run_seed(seed) == Checked::InvariantsOnly);
         seed += 1;
     }
     println!(
-        "{} schedules from seed {first} on have passed",
+        "{} schedules from seed {first} on have passed; {incomplete} of them ended early",
         seed - first
     );
 }
