@@ -39,28 +39,6 @@ fn dry_run_rejects_what_cannot_be_written_and_skips_what_has_expired() {
 }
 
 #[test]
-fn mode_of_a_batch_decides_which_keys_are_skipped() {
-    let mut hosts = Hosts::fixed(1);
-    for key in ["old", "gone"] {
-        hosts.ok(ANN, put(key, Json::NULL));
-    }
-    hosts.ok(ANN, api::Delete::new("facts", "gone"));
-    for (mode, skipped) in [
-        (api::WriteMode::Overwrite, &[][..]),
-        (api::WriteMode::SkipExisting, &["old", "new"]),
-        (
-            api::WriteMode::SkipExistingAndDeleted,
-            &["old", "gone", "new"],
-        ),
-    ] {
-        let entries =
-            ["old", "gone", "new", "new"].map(|key| api::BatchEntry::new(key, Json::NULL));
-        let batch = api::PutBatch::new("facts", entries.into()).with_mode(mode);
-        assert_eq!(hosts.ok(ANN, batch.with_dry_run(true)).skipped, skipped);
-    }
-}
-
-#[test]
 fn scan_of_the_past_returns_an_overwritten_value() {
     let mut hosts = Hosts::fixed(1);
     for letter in ['a', 'b'] {

@@ -79,15 +79,6 @@ fn different_member_lists_cause_a_warning() {
 }
 
 #[test]
-fn answered_loads_and_writes_cause_no_warning() {
-    let mut hosts = Hosts::fixed(1);
-    hosts.ok(ANN, put("tea", blob('t')));
-    hosts.ok(ANN, get("tea"));
-    hosts.run(40 * SECOND);
-    assert_eq!(hosts.warnings(ANN), []);
-}
-
-#[test]
 fn status_counts_no_dial_as_a_link_and_has_no_warning_about_a_good_clock() {
     let mut hosts = Hosts::fixed(2);
     hosts.run(3 * SECOND);

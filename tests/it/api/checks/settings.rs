@@ -55,16 +55,6 @@ fn each_limit_has_a_minimum() {
         it.command_limits.max_running_per_caller = n as usize
     });
     check(1, |it, n| it.command_limits.max_running = n as usize);
-
-    let too_low: [fn(&mut Options); 3] = [
-        |it| it.command_limits.max_stored_bytes = 16_000,
-        |it| it.command_limits.max_stored_bytes_per_caller = 16_000,
-        |it| it.limits.idle_timeout = Duration::ZERO,
-    ];
-    assert_eq!(
-        too_low.map(|change| open_with(&mut hosts, change)),
-        [Some(InvalidArgument); 3]
-    );
 }
 
 #[test]

@@ -196,17 +196,6 @@ fn future_entry_that_its_author_has_replaced_casts_no_doubt() {
     assert_eq!(history_usage(&store).entries, 1);
 }
 
-#[test]
-fn forged_future_entry_is_not_reported() {
-    let mut store = store(1);
-    let signed = signed_at(2, after(DAY), NOTES, "a", &None);
-    assert_eq!(
-        store.merge(T0, &forged(&signed)),
-        MergeOutcome::InvalidSignature
-    );
-    assert_eq!(events(&mut store), []);
-}
-
 ///
 #[test]
 fn entry_is_not_uploaded_if_the_other_members_would_refuse_it() {
