@@ -388,7 +388,7 @@ proptest! {
             for name in ["bob", "cat"] {
                 sim.join(name, ann.invite().await.unwrap()).await.ready().await.unwrap();
             }
-            sim.play(&script, async |bot, key| bot.map("facts").put(&key, &true).await).await;
+            sim.play(&script, async |bot, key| put(&bot, &key).await).await;
         })?;
     }
 }

@@ -116,6 +116,10 @@ fn publish_many(sequencer: &mut PostSequencer, count: u8) -> Vec<Post> {
         .collect()
 }
 
+fn actions(bot: &mut Broadcast) -> Vec<BroadcastAction> {
+    core::iter::from_fn(|| bot.poll()).collect()
+}
+
 /// Runs all broadcast actions with instant storage, and returns the forwarded messages and the
 /// delivered bodies.
 fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {

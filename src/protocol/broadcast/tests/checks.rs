@@ -88,10 +88,6 @@ fn linked() -> Broadcast {
     bot
 }
 
-fn actions(bot: &mut Broadcast) -> Vec<BroadcastAction> {
-    core::iter::from_fn(|| bot.poll()).collect()
-}
-
 fn written(bot: &mut Broadcast) -> Vec<(Bytes, Bytes)> {
     let item = |action| match action {
         BroadcastAction::Persist { key, value, .. } => Some((key, value)),

@@ -32,10 +32,6 @@ fn linked_bot() -> Broadcast {
     bot
 }
 
-fn actions(bot: &mut Broadcast) -> Vec<BroadcastAction> {
-    core::iter::from_fn(|| bot.poll()).collect()
-}
-
 /// Returns the actions of `bot` when `post` arrives on `link` at `second`.
 fn arrive(bot: &mut Broadcast, second: u64, link: LinkId, post: &Post) -> Vec<BroadcastAction> {
     bot.handle_post(clocks(second), link, post.clone());

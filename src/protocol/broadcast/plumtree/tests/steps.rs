@@ -37,6 +37,12 @@ fn graft(version: u32, numbers: &[u64]) -> PlumtreeMessage {
     }
 }
 
+fn prune(version: u32) -> PlumtreeMessage {
+    PlumtreeMessage::Prune {
+        version: ModeVersion(version),
+    }
+}
+
 fn broadcast(plumtree: &mut Plumtree, at: u64, from: Option<LinkId>, number: u64) {
     let (id, bytes) = test_message(number);
     plumtree.broadcast(ms(at), from, id, &bytes);
@@ -57,13 +63,7 @@ fn linked(links: &[LinkId]) -> Plumtree {
 fn lazy(links: &[LinkId], lazy: &[LinkId]) -> Plumtree {
     let mut plumtree = linked(links);
     for link in lazy {
-        plumtree.handle_message(
-            ms(0),
-            *link,
-            PlumtreeMessage::Prune {
-                version: ModeVersion(1),
-            },
-        );
+        plumtree.handle_message(ms(0), *link, prune(1));
     }
     assert_eq!(actions(&mut plumtree), []);
     plumtree
@@ -93,10 +93,10 @@ fn duplicate_broadcast_prunes_link_once() {
     broadcast(&mut plumtree, 1, Some(ANN), 3);
     plumtree.handle_duplicate(ms(1), BOB, message_id(3));
     plumtree.handle_duplicate(ms(1), BOB, message_id(3));
-    let prune = PlumtreeMessage::Prune {
-        version: ModeVersion(1),
-    };
-    assert_eq!(actions(&mut plumtree), [forward(BOB, 3), send(BOB, prune)]);
+    assert_eq!(
+        actions(&mut plumtree),
+        [forward(BOB, 3), send(BOB, prune(1))]
+    );
     assert!(plumtree.is_eager(ANN) && !plumtree.is_eager(BOB));
     broadcast(&mut plumtree, 2, Some(ANN), 7);
     assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[7]))]);
@@ -226,13 +226,7 @@ fn peer_without_plumtree_support_keeps_receiving_full_messages() {
 fn plumtree_link_switches_between_eager_and_lazy() {
     let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
     assert!(!plumtree.is_eager(BOB));
-    plumtree.handle_message(
-        ms(2),
-        BOB,
-        PlumtreeMessage::Prune {
-            version: ModeVersion(9),
-        },
-    );
+    plumtree.handle_message(ms(2), BOB, prune(9));
     assert!(!plumtree.is_eager(BOB));
     plumtree.handle_message(ms(3), BOB, graft(10, &[]));
     plumtree.handle_message(ms(3), BOB, graft(11, &[]));
@@ -294,12 +288,6 @@ fn message_flood_leaves_cache_bounded() {
         ),
         (0, 0, None)
     );
-}
-
-fn prune(version: u32) -> PlumtreeMessage {
-    PlumtreeMessage::Prune {
-        version: ModeVersion(version),
-    }
 }
 
 /// S-10
