@@ -171,7 +171,10 @@ fn stored_addresses(hosts: &Hosts, bot: usize) -> Vec<StorageItem> {
 fn fallback_does_not_replace_signed_addresses() {
     let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
     admit(&mut hosts, CAT);
+    // Cat has Bob's first address from a fallback. Only a change makes her store a signed one.
+    advertise(&mut hosts, BOB, &["bob", "elsewhere"]);
     let signed = stored_addresses(&hosts, CAT);
+
     hosts.ok(CAT, api::Leave::new());
     admit(&mut hosts, CAT);
     hosts.ok(ANN, api::Vote::new("3", Choice::Yes));

@@ -197,28 +197,28 @@ fn member_that_holds_up_the_most_deletions_is_listed_first() {
 
 #[test]
 fn renewal_is_no_revision() {
-    let mut hosts = Hosts::default();
-    let start = |hosts: &mut Hosts, bot| {
-        let mut options = options(bot, fixed(2));
-        options.quota.max_entries = 5;
-        options.peers = vec![(id(ANN), "ann".into())];
-        hosts.open(bot, options).unwrap();
-        hosts.ok(bot, api::Ready::new());
-    };
-    start(&mut hosts, ANN);
-    start(&mut hosts, BOB);
-    hosts.ok(ANN, put("tea", Json::NULL));
-    hosts.ok(BOB, api::Stop::new());
+    // A fast clock leaves Ann's entry with a version in the future, even after its correction.
+    let mut hosts = Hosts::fixed(2);
+    hosts.net.set_clock_offset(at(ANN), 3_600_000);
+    hosts.ok(ANN, put("tea", json("old")));
+    hosts.net.set_clock_offset(at(ANN), 0);
+    hosts.run(120 * SECOND);
+    assert_eq!(hosts.value(BOB, "tea"), Some(json("old")));
 
-    // To collect these deletions, Ann has to renew the older value.
-    for key in (0..20).map(|key| key.to_string()) {
-        hosts.ok(ANN, put(&key, Json::NULL));
-        hosts.ok(ANN, api::Delete::new("facts", key));
-    }
-    start(&mut hosts, BOB);
-    for bot in [ANN, BOB] {
-        assert_eq!(hosts.ok(bot, api::History::new("facts", "tea")).len(), 1);
-    }
+    hosts.net.partition(&[&[at(ANN)], &[at(BOB)]]);
+    hosts.crash(ANN);
+    hosts.net.erase_items(at(ANN), b"");
+    hosts.start(ANN, fixed(2));
+    hosts.ok(ANN, put("tea", json("new")));
+
+    // The forgotten entry returns and pushes the new write into the history, so Ann renews that.
+    hosts.net.heal();
+    hosts.run(120 * SECOND);
+    let history = hosts.ok(ANN, api::History::new("facts", "tea"));
+    let values = history
+        .into_iter()
+        .map(|revision| revision.entry.unwrap().value);
+    assert_eq!(Vec::from_iter(values), [json("new"), json("old")]);
 }
 
 #[test]

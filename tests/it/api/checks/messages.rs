@@ -256,10 +256,13 @@ fn clock_step_before_a_message_does_not_count_towards_its_correction() {
 fn message_whose_lifetime_is_over_gets_no_new_expiry() {
     let mut hosts = Hosts::isolated(2);
     hosts.ok(ANN, note_to_self(10));
-    hosts.net.set_clock_offset(at(ANN), -30_000);
-    hosts.run(15 * SECOND);
-    hosts.net.set_clock_offset(at(ANN), -20_000);
-    assert_eq!(seconds_until_expiry(&mut hosts), Some(15));
+    hosts.net.set_clock_offset(at(ANN), -60_000);
+    hosts.run(30 * SECOND);
+
+    // Ann's clock stays slow, so her store would accept Bob's present time as an expiry.
+    hosts.start(BOB, fixed(2));
+    hosts.ok(BOB, api::Connect::new("ann", "ann"));
+    assert_eq!(seconds_until_expiry(&mut hosts), Some(40));
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn refuse(node: &mut Host, id: LinkId) -> LinkKind {
 }
 
 /// Asks for a member link as the key `seed`, which is on another branch.
-fn dial_across_branches(node: &mut Host, seed: u8) -> ScriptedPeer {
+pub(super) fn dial_across_branches(node: &mut Host, seed: u8) -> ScriptedPeer {
     dial_on_branch(node, seed, 9, [7; 32])
 }
 
@@ -229,9 +229,13 @@ fn inbound_link_from_the_source_of_a_checkpoint_does_not_end_its_backoff() {
         let link = run_timers(&mut node, at(millis)).dialled[0];
         end(&mut node, link);
     }
+
     let inbound = link_as(&mut node, 2, LinkKind::Restricted);
-    assert_eq!(end(&mut node, inbound.id).dialled, []);
-    assert_eq!(run_timers(&mut node, at(41_000)).dialled, []);
+    let events = end(&mut node, inbound.id).events;
+    let [Event::LinkDown { retry_at, .. }] = events[..] else {
+        panic!("{events:?}");
+    };
+    assert!(retry_at > Some(at(41_000)), "{retry_at:?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use interbot::api::{Presence, WarningKind};
 use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
 
+use super::dialling::dial_across_branches;
 use super::*;
 
 fn latest_head(node: &mut Host, seed: u8) -> RawHead {
@@ -132,6 +133,9 @@ fn head_of_an_online_voter_restores_the_quorum_at_once() {
         run_timers(&mut returned, at(step * 2_000));
     }
 
+    // The health report reads the HEADs itself. But it counts a voter that has named another branch
+    // only once membership has been told of its return.
+    dial_across_branches(&mut node, 2);
     let mut relay = link_as(&mut node, 3, LinkKind::Member);
     for (mut voter, is_reachable) in [(astray, false), (returned, true)] {
         send(

@@ -52,16 +52,19 @@ fn replica_leaves_room_in_the_output_queue_and_continues_at_a_timer() {
 
 #[test]
 fn post_behind_a_full_output_queue_gets_a_timer_and_is_not_overtaken() {
-    let mut node = node_with(|options| options.limits.max_queued_outputs = 8);
-    connect(&mut node, 2);
-    run_timers(&mut node, at(50));
-    let now = at(100);
-    run_timers(&mut node, now);
-    for _ in 0..8 {
-        node.request(now, api::GetTime::new());
+    let mut node = node_with(|options| options.limits.max_queued_outputs = 64);
+    for _ in 0..64 {
+        node.request(T0, api::Ready::new().with_timeout_ms(600_000));
     }
-    let first = node.request(now, publish_request(b"1"));
-    assert_eq!(discard_actions(&mut node), (8, Some(at(105))));
+    let first = node.request(T0, publish_request(b"1"));
+    node.drain(T0);
+
+    // The node gives up waiting for links. Its responses fill the queue only after the replica has
+    // been polled, which would otherwise set the same timer.
+    let now = at(60_000);
+    node.input(now, Input::Timeout);
+    assert_eq!(discard_actions(&mut node).1, Some(at(60_005)));
+
     node.request(now, publish_request(b"2"));
     assert!(matches!(node.poll(), Output::Do(Action::Respond { id, .. }) if id == first));
 }
@@ -90,9 +93,15 @@ fn each_seed_creates_another_community() {
 }
 
 #[test]
-fn accepted_stream_that_stays_silent_times_out() {
-    let mut node = node();
-    let link = node.accept(T0);
+fn accepted_stream_that_stays_silent_is_evicted_or_times_out() {
+    let mut node = node_with(|options| options.limits.max_pending_handshakes = 1);
+    let [evicted, link] = [(); 2].map(|()| node.accept(T0));
+
+    // The eviction is reported without a further input.
+    let drained = node.drain(T0);
+    assert_eq!(drained.closed, [evicted]);
+    assert_eq!(drained.reasons(), [CloseReason::Local(CloseCode::Full)]);
+
     assert_eq!(run_timers(&mut node, at(60_000)).closed, [link]);
 }
 
