@@ -57,7 +57,11 @@ impl AddressBook {
                 *old != addresses && (*stored < version || entry.via == Some(member))
             }
         };
-        if is_new {
+
+        // Unsigned addresses have the lowest version. Once a HEAD confirms them, they need the same
+        // protection against a replay.
+        let stored_version = self.0.get(&member).map(|(version, _)| *version);
+        if is_new || stored_version == Some(HeadVersion::default()) {
             self.store(cx, member, version, addresses);
         }
         is_new

@@ -171,8 +171,6 @@ fn stored_addresses(hosts: &Hosts, bot: usize) -> Vec<StorageItem> {
 fn fallback_does_not_replace_signed_addresses() {
     let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
     admit(&mut hosts, CAT);
-    // Cat has Bob's first address from a fallback. Only a change makes her store a signed one.
-    advertise(&mut hosts, BOB, &["bob", "elsewhere"]);
     let signed = stored_addresses(&hosts, CAT);
 
     hosts.ok(CAT, api::Leave::new());
@@ -223,4 +221,16 @@ fn end_of_a_download_keeps_the_member_link_with_its_source() {
     let fetch = api::FetchCheckpoint::new(unknown_checkpoint(9));
     hosts.error(BOB, fetch.with_source("ann@ann".to_string()));
     assert_eq!(hosts.event_names(BOB, feed, "link").len(), 0);
+}
+
+/// Otherwise any old HEAD of Bob would replace his address after a restart.
+#[test]
+fn fallback_gets_the_version_of_the_head_that_confirms_it() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    admit(&mut hosts, CAT);
+
+    let items = stored_addresses(&hosts, CAT);
+    let mut windows = items.iter().flat_map(|item| item.value.windows(32 + 8));
+    let incarnation = windows.find_map(|bytes| bytes.strip_prefix(id(BOB).as_bytes()));
+    assert_ne!(incarnation.unwrap(), [0; 8]);
 }
