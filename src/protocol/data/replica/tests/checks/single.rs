@@ -1032,7 +1032,7 @@ fn damaged_blob_costs_only_its_entry_and_starts_a_round_if_it_has_one() {
     for is_referenced in [true, false] {
         let mut bot = Bot::synchronised();
         let replica = &mut bot.replica;
-        for (key, len) in [("a", 2_000), ("b", 3_000)] {
+        for (key, len) in [("a", 2_000), ("b", 3_000), ("b", 4_000)] {
             replica.put(bot.now, NOTES, key, zeros(len), None).unwrap();
         }
         if !is_referenced {
@@ -1047,6 +1047,8 @@ fn damaged_blob_costs_only_its_entry_and_starts_a_round_if_it_has_one() {
             replica.store().scan(bot.now.wall, NOTES, "", None).count(),
             1
         );
+        let in_history = blob_of_zeros(3_000).hash;
+        assert_eq!(replica.store.blob_refs.contains(&in_history), is_referenced);
         assert_eq!(bot.is_synchronised(), !is_referenced);
     }
 }
