@@ -1,5 +1,6 @@
 //! Benchmarks that compare interbot with other systems. `README.md` describes the method.
 
+mod handshake;
 mod posts;
 mod restart;
 mod store;
@@ -13,15 +14,17 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 const USAGE: &str = "usage: cargo run --release -- COMPARISON
 
 comparisons:
-  posts     posts against gossipsub and NATS, and claims among twenty bots; needs nats-server
-  services  writes, calls and claims, against NATS
-  memory    both without delay and without the database, which shows its share
-  store     bulk write, cold sync and online replica, against iroh-docs
-  restart   time and memory of a restart with a large store; needs 3 GB of disk space";
+  handshake  the handshake of a link, against TLS 1.3 in rustls
+  posts      posts against gossipsub and NATS, and claims among twenty bots; needs nats-server
+  services   writes, calls and claims, against NATS
+  memory     both without delay and without the database, which shows its share
+  store      bulk write, cold sync and online replica, against iroh-docs
+  restart    time and memory of a restart with a large store; needs 3 GB of disk space";
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["handshake"] => handshake::compare()?,
         ["posts"] => posts::compare_posts(),
         ["services"] => posts::compare_services(),
         ["memory"] => posts::compare_without_database(),
