@@ -149,7 +149,8 @@ fn at_stack_depth(steps: usize, run: &mut dyn FnMut()) {
     black_box::<&[u8; 48]>(&frame);
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+/// Returns the middle one of `values`, or the greater of two. Panics if there are none.
+pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
