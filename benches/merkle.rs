@@ -1,11 +1,7 @@
 //! Benchmarks Merkle-tree sync alone: in memory, with both sides on one thread, and without
 //! signatures.
 //!
-//! Two trees have the same keys. Each has the newer version of half of the entries that differ, and
-//! neither knows how many those are. The baselines are the size of those entries, and sending the
-//! hashes of all entries to find them.
-//!
-//! Prints CSV with the medians of each setting. `README.md` describes the columns.
+//! Prints CSV with the medians of each setting. `README.md` describes the method and the columns.
 
 use std::hint::black_box;
 
