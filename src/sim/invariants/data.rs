@@ -92,6 +92,8 @@ struct Write {
     can_expire: bool,
     /// When the write was made, or `None` if its author's wall clock was wrong.
     at: Option<Instant>,
+    /// Whether its author's wall clock was ahead of the true time.
+    has_fast_clock: bool,
     /// An upper bound on the entry's date, which can follow that of any earlier entry.
     latest_date: UnixMillis,
     /// The later writes whose authors knew this one.
@@ -307,6 +309,7 @@ impl DataModel {
             value,
             can_expire,
             at: (wall == net.true_wall_clock()).then(|| net.now()),
+            has_fast_clock: wall > net.true_wall_clock(),
             latest_date: self.latest_write,
             superseded_by: Vec::new(),
             holders: BTreeSet::new(),
@@ -391,8 +394,8 @@ impl DataModel {
         let may_be_void = |write: &Write| {
             let author = net.id(BotRef(write.author));
             let mut cutoffs = cutoffs.iter().filter(|(key, _)| *key == author);
-            // A reader or former member cannot redate what it wrote with a wrong clock (E-7.1).
-            cutoffs.any(|(_, cutoff)| write.latest_date >= *cutoff || write.at.is_none())
+            // A reader or former member cannot redate what it wrote with a fast clock (E-7.1).
+            cutoffs.any(|(_, cutoff)| write.latest_date >= *cutoff || write.has_fast_clock)
         };
 
         for (slot, history) in &self.slots {

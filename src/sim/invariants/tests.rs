@@ -684,6 +684,23 @@ fn cutoff_excuses_only_the_later_writes_of_its_subject() {
 }
 
 #[test]
+fn cutoff_does_not_excuse_an_earlier_write_with_a_slow_clock() {
+    expect(NoResurrection, "tea", async |sim, [ann, bob, cat]| {
+        sim.set_clock_offset(&cat, -60_000);
+        cat.map("facts").put("tea", &1).await.unwrap();
+        sim.set_clock_offset(&cat, 0);
+        sim.settle().await;
+
+        let removal = ProposedChange::remove("cat", None);
+        ann.propose(removal, "").await.unwrap();
+        sim.settle().await;
+        bob.vote(1, Choice::Yes).await.unwrap();
+
+        undo_secretly(sim, ann.map("facts").put("tea", &2).into_future()).await;
+    });
+}
+
+#[test]
 fn fork_is_found() {
     expect(
         LedgersAgree,
