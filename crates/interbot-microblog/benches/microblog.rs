@@ -14,6 +14,7 @@ use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
     BlogRequest, Microblog,
 };
+use interbot_testkit::timing::median;
 use rustix::time::{ClockId, clock_gettime};
 
 const MESSAGES: usize = 10_000;
@@ -178,12 +179,6 @@ fn time(run: impl FnOnce()) -> (f64, f64) {
     (cpu() - start, wall.elapsed().as_secs_f64() * 1e3)
 }
 
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 fn main() {
     let author = publish();
     let hashes = follow(author);
@@ -204,15 +199,15 @@ fn main() {
     let rounds: Vec<_> = (0..rounds).map(round).collect();
     println!(
         "ratio microblog_fetch_vs_bare {:.3}",
-        median(rounds.iter().map(|(ours, bare)| ours.0 / bare.0))
+        median(rounds.iter().map(|(ours, bare)| ours.0 / bare.0).collect())
     );
     println!(
         "figure microblog_fetch_vs_bare_wall {:.3}",
-        median(rounds.iter().map(|(ours, bare)| ours.1 / bare.1))
+        median(rounds.iter().map(|(ours, bare)| ours.1 / bare.1).collect())
     );
     println!(
         "figure microblog_fetch_ms {:.1}",
-        median(rounds.iter().map(|(ours, _)| ours.1))
+        median(rounds.iter().map(|(ours, _)| ours.1).collect())
     );
     println!("figure microblog_fetch_nodes {}", hashes.len());
 }
