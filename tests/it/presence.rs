@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use interbot::api::{self, Presence, Rules, WarningKind};
 use interbot::sim::{BotRef, Network, Sim};
-use interbot::{Action, Monitor, Options, Output};
+use interbot::{Action, Input, Monitor, Options, Output};
 
 use crate::unadvertised;
 
@@ -154,6 +154,19 @@ fn member_that_has_closed_its_link_with_a_hub_is_online_once_it_reconnects() {
     let (mut net, bots) = line(3);
     let disconnect = api::Disconnect::new(net.id(bots[1]).to_string());
     net.call(bots[2], disconnect).expect("it is a member");
+    assert_online_after_reconnecting(net, &bots);
+}
+
+#[test]
+fn member_that_has_received_damaged_bytes_from_a_hub_is_online_once_it_reconnects() {
+    let (mut net, bots) = line(3);
+    let link = net.connections(bots[2]).next().expect("it is linked");
+    net.inject(bots[2], Input::Bytes(link, vec![0; 100].into()));
+    assert_online_after_reconnecting(net, &bots);
+}
+
+/// Keeps the last of three bots, which has just closed its link, away while the first restarts.
+fn assert_online_after_reconnecting(mut net: Network, bots: &[BotRef]) {
     net.run_for(SECOND / 10);
     net.partition(&[&[bots[2]]]);
     net.restart(bots[0]);
