@@ -223,14 +223,23 @@ fn end_of_a_download_keeps_the_member_link_with_its_source() {
     assert_eq!(hosts.event_names(BOB, feed, "link").len(), 0);
 }
 
-/// Otherwise any old HEAD of Bob would replace his address after a restart.
 #[test]
-fn fallback_gets_the_version_of_the_head_that_confirms_it() {
+fn old_head_does_not_replace_a_confirmed_fallback_after_a_restart() {
     let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    advertise(&mut hosts, BOB, &["obsolete"]);
     admit(&mut hosts, CAT);
 
-    let items = stored_addresses(&hosts, CAT);
-    let mut windows = items.iter().flat_map(|item| item.value.windows(32 + 8));
-    let incarnation = windows.find_map(|bytes| bytes.strip_prefix(id(BOB).as_bytes()));
-    assert_ne!(incarnation.unwrap(), [0; 8]);
+    // Cat misses Bob's move. Dan learns the new address from Ann, and then from Bob's HEAD.
+    hosts.net.partition(&[&[at(CAT)]]);
+    advertise(&mut hosts, BOB, &["bob"]);
+    admit(&mut hosts, DAN);
+
+    hosts.net.partition(&[&[at(CAT), at(DAN)]]);
+    hosts.start(DAN, Start::Resume);
+    hosts.run(30 * SECOND);
+    assert!(hosts.ok(DAN, api::GetMember::new("cat")).is_linked);
+
+    let is_obsolete = |item: &StorageItem| item.value.windows(8).any(|text| text == b"obsolete");
+    assert!(stored_addresses(&hosts, CAT).iter().any(is_obsolete));
+    assert!(!stored_addresses(&hosts, DAN).iter().any(is_obsolete));
 }
