@@ -39,7 +39,12 @@ def fault(kind, time, end, bot=None):
 
 
 def warning(kind, time, bot="a"):
-    return event("warning", time, bot, warning=kind, about=None)
+    return event("warning", time, bot, warning=kind, about=None, message="")
+
+
+def equivocation(time, height):
+    message = f"b has signed two conflicting blocks at height {height}."
+    return added(warning("misbehaviour", time) | {"about": "B", "message": message})
 
 
 def post(number):
@@ -367,6 +372,11 @@ PLANTED = [
             "storage_corrupted",
         )
     ),
+    ("no_false_warning", restored("a", since=59) | added(warning("misbehaviour", 70))),
+    ("no_false_warning", restored("a", since=59) | equivocation(70, 4)),
+    ("no_false_warning", restored("b", since=59) | equivocation(50, 4)),
+    ("no_false_warning", restored("b", since=59) | equivocation(70, 4) | equivocation(80, 5)),
+    ("no_false_warning", restored("b", since=299, time=300) | equivocation(310, 4)),
     ("no_false_warning", added(warning("clock_skew", 600)) | clock(30, 50, 70)),
     *(
         ("fault_is_reported", added(fault(kind, 300, 320, "a")))
@@ -446,6 +456,7 @@ ALLOWED = {
     ),
     "removal does not pass": added(event("expel", 50, "r", is_committed=False)),
     "sponsor forgets its invitation": JOIN | restored("a", since=50),
+    "restored voter equivocates at one height": restored("b", since=59) | equivocation(70, 4),
     "copy warns": added(
         fault("copied_key", 300, 320, "a"), warning("duplicate_identity", 305, "a-copy1")
     ),

@@ -1,5 +1,7 @@
 """Exits, warnings, memory and file size, and whether the run has tested anything."""
 
+import re
+
 from ..history import History, Record
 from .facts import (
     Violations,
@@ -9,6 +11,7 @@ from .facts import (
     has_lost_state,
     is_calm,
     names,
+    of,
     overlapping,
 )
 
@@ -42,6 +45,27 @@ def owner(record: Record) -> str:
     return str(record["bot"].partition("-")[0])
 
 
+def equivocation_height(warning: Record) -> str | None:
+    found = re.search(r"two conflicting .* at height (\d+)", warning["message"])
+    return found[1] if found else None
+
+
+def is_explained_by_restores(history: History, subject: str, warning: Record) -> bool:
+    """Returns whether `warning` reports an equivocation that the restores of `subject` allow.
+
+    A restored voter that no reachable peer corrects can equivocate at one height (M-33). After the
+    storm, its peers are reachable.
+    """
+    if equivocation_height(warning) is None:
+        return False
+
+    until = min(warning["time"], history["healed"][0]["time"])
+    restores = overlapping(of(subject, history["state_lost"]), 0, until)
+    given = overlapping(history["warning"], 0, warning["time"])
+    heights = {equivocation_height(r) for r in [*given, warning] if r["about"] == warning["about"]}
+    return len(heights - {None}) <= len(restores)
+
+
 def warnings(history: History) -> Violations:
     for record in history["warning"]:
         bot, time = owner(record), record["time"]
@@ -55,7 +79,8 @@ def warnings(history: History) -> Violations:
             case "duplicate_identity":
                 is_true = bool(faults(history, bot, 0, time, "copied_key"))
             case "misbehaviour":
-                is_true = bool(faults(history, subject, 0, time, "copied_key"))
+                is_copied = faults(history, subject, 0, time, "copied_key")
+                is_true = bool(is_copied) or is_explained_by_restores(history, subject, record)
             case "clock_skew":
                 is_true = bool(overlapping(history["clock"], time - WARNING_TIME, time))
             case _:
