@@ -104,9 +104,11 @@ impl BlobFetcher {
         origin: EntryOrigin,
     ) -> bool {
         // The entry may be waiting already, for example because it was pushed. A session ends only
-        // once its own entries are merged, so count the entry as the session's.
+        // once its own entries are merged, so count the entry as the session's. An upload
+        // must not take it from this bot's own session, which would then converge without it.
         if let Some((_, old)) = self.waiting.get_mut(&(blob.hash, id)) {
-            if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
+            let is_synced = matches!(origin, EntryOrigin::Session | EntryOrigin::Upload);
+            if is_synced && *old != EntryOrigin::Session {
                 self.counts[*old as usize] -= 1;
                 self.counts[origin as usize] += 1;
                 *old = origin;
@@ -312,6 +314,12 @@ impl BlobFetchers {
         self.0
             .get(&link)
             .is_some_and(|fetcher| fetcher.counts[origin as usize] > 0)
+    }
+
+    /// Returns `true` if entries that the neighbour on `link` has uploaded may be waiting for their
+    /// blobs. Those that this bot's own session had delivered before count as that session's.
+    pub(crate) fn has_waiting_uploads(&self, link: LinkId) -> bool {
+        self.has_waiting(link, EntryOrigin::Upload) || self.has_waiting(link, EntryOrigin::Session)
     }
 
     /// Returns `true` if so many entries from `link` are waiting that sessions must not add more.

@@ -99,10 +99,16 @@ fn neighbour_that_responds_without_reading_cannot_grow_the_unsent_requests() {
 fn waiting_entry_passes_from_a_push_to_a_session_but_not_back() {
     let mut bot = Fetching::new();
     let blob = numbered_blob(0, 2_000);
-    for origin in [EntryOrigin::Push, EntryOrigin::Session, EntryOrigin::Push] {
+    for origin in [
+        EntryOrigin::Push,
+        EntryOrigin::Session,
+        EntryOrigin::Push,
+        EntryOrigin::Upload,
+    ] {
         bot.offer_as(origin, ANN, blob);
     }
     assert!(bot.fetchers.has_waiting(ANN, EntryOrigin::Session));
+    assert!(bot.fetchers.has_waiting_uploads(ANN));
     assert!(!bot.fetchers.has_waiting(ANN, EntryOrigin::Push));
 
     bot.fetchers.take_waiting(&blob.hash);

@@ -18,6 +18,7 @@ use super::*;
 use crate::crypto::{InsecureCrypto, InsecureSigner};
 use crate::protocol::data::entry::{BlobRef, UnsignedEntry};
 use crate::protocol::data::replica::message::{BlobFragment, MAX_PAYLOAD_LEN};
+use crate::protocol::data::replica::receive::EntryOrigin;
 use crate::protocol::data::replica::root_query::{RootQuery, RootReport};
 use crate::protocol::data::sync::SyncOutcome::{self, Aborted, Converged, Diverged};
 use crate::protocol::data::{EntryHash, Quota, Root, TreeKey};
