@@ -389,9 +389,10 @@ impl Replica {
     ///
     /// Entries written before a link opened are not pushed, so only a session can deliver them.
     fn mismatching_neighbour(&mut self) -> Option<LinkId> {
-        let candidates = self
+        let mut candidates = self
             .neighbours
             .candidates(self.now.instant, self.entry_count());
+        candidates.sort_by_key(|peer| self.round.has_postponed(&peer.id));
         candidates
             .into_iter()
             .find(|peer| {
@@ -524,16 +525,27 @@ impl Replica {
         Ok(())
     }
 
-    /// Aborts the session if it has run out of time (D-14). The limit is shorter while another
-    /// neighbour has yet to be tried in this round, so that a slow one cannot hold up the round.
+    /// Aborts the session if it has run out of time (D-14).
+    ///
+    /// A neighbour's first session in a round has a shorter limit while others have had no turn,
+    /// because they may be faster. Its second one has the full time.
     fn expire_session(&mut self) {
         let Some(session) = &self.session else {
             return;
         };
-        let is_waiting = |(_, id)| id != session.peer() && !self.round.has_synced_with(&id);
-        let is_contended = self.neighbours.replicas().any(is_waiting);
-        if session.is_expired(self.now.instant, is_contended) {
+        let now = self.now.instant;
+        let peer = session.peer();
+        let is_waiting = |(_, id)| {
+            id != peer && !self.round.has_synced_with(&id) && !self.round.has_postponed(&id)
+        };
+        let is_contended =
+            !self.round.has_postponed(&peer) && self.neighbours.replicas().any(is_waiting);
+
+        if session.is_expired(now, false) {
             self.finish_session(SyncOutcome::Aborted);
+        } else if session.is_expired(now, is_contended) {
+            self.finish_session(SyncOutcome::Aborted);
+            self.round.postpone(peer);
         }
     }
 

@@ -5,7 +5,7 @@
 //! again to confirm the result. A neighbour that reports a different root but delivers no entries
 //! in a session is not counted against the local root.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -131,6 +131,8 @@ pub(super) struct SyncRound {
     has_new_reports: bool,
     /// The outcome of the session with each neighbour that has been tried in this round.
     outcomes: BTreeMap<BotId, SyncOutcome>,
+    /// The neighbours whose sessions have been cut short in this round, to give others a turn.
+    postponed: BTreeSet<BotId>,
     /// Set if a sync session has changed the local store since the members were last asked for
     /// their Merkle roots.
     data_changed: bool,
@@ -158,6 +160,7 @@ impl SyncRound {
             reports: BTreeMap::new(),
             has_new_reports: false,
             outcomes: BTreeMap::new(),
+            postponed: BTreeSet::new(),
             data_changed: false,
             unconfirmed_rounds: 0,
             confirmations: None,
@@ -205,6 +208,10 @@ impl SyncRound {
 
     pub(super) fn has_synced_with(&self, peer: &BotId) -> bool {
         self.outcomes.contains_key(peer)
+    }
+
+    pub(super) fn has_postponed(&self, peer: &BotId) -> bool {
+        !self.is_idle() && self.postponed.contains(peer)
     }
 
     /// Returns the as-of date of the latest query.
@@ -263,6 +270,7 @@ impl SyncRound {
             Phase::Idle { until } if until <= now => {
                 self.queries_sent = 0;
                 self.outcomes.clear();
+                self.postponed.clear();
                 self.query_unless_rate_limited(now)
             }
             Phase::QueryScheduled { until } if until <= now => self.query_unless_rate_limited(now),
@@ -383,6 +391,15 @@ impl SyncRound {
 
     pub(super) fn set_outcome(&mut self, peer: BotId, outcome: SyncOutcome) {
         self.outcomes.insert(peer, outcome);
+    }
+
+    /// Notes that a session was cut short. That says nothing about `peer`, which may be honest and
+    /// have a slow line, so it remains to be tried.
+    pub(super) fn postpone(&mut self, peer: BotId) {
+        if !self.is_idle() {
+            self.outcomes.remove(&peer);
+            self.postponed.insert(peer);
+        }
     }
 
     // ---- Evaluation ----
