@@ -26,7 +26,7 @@ pub(super) struct Readiness {
     has_linked: bool,
     /// `true` once the replica has been synchronised. A later partition does not reset this.
     has_synchronised: bool,
-    /// `has_linked` and the number of entries from sync sessions, and when either last changed.
+    /// `has_linked` and the progress of the download, and when either last changed.
     progress: Option<((bool, u64), Instant)>,
     is_ready: bool,
     waiters: Waiting<()>,
@@ -83,9 +83,9 @@ impl Readiness {
             self.member_since.get_or_insert(cx.now());
 
             // A large download takes long, but unreachable members must not keep the application
-            // waiting. The bot therefore gives up after `STALL_TIMEOUT` without a first link or a
-            // new entry, and after `MAX_WAIT` in any case.
-            let progress = (self.has_linked, machines.data.synced_entries());
+            // waiting. The bot therefore gives up after `STALL_TIMEOUT` without a first link or
+            // more data, and after `MAX_WAIT` in any case.
+            let progress = (self.has_linked, machines.data.progress());
             if self.progress.is_none_or(|(last, _)| last != progress) {
                 self.progress = Some((progress, cx.now()));
             }

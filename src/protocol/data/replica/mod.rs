@@ -141,7 +141,7 @@ pub struct Replica {
     servers: BTreeMap<LinkId, BlobServer>,
     /// What sessions have delivered since the last [`DataEvent::Merged`].
     report: MergeReport,
-    synced_entries: u64,
+    progress: u64,
     /// The state in the last [`DataEvent::State`].
     reported_state: SyncState,
     out: DataOutbox,
@@ -198,7 +198,7 @@ impl Replica {
             fetchers: BlobFetchers::default(),
             servers: BTreeMap::new(),
             report: MergeReport::default(),
-            synced_entries: 0,
+            progress: 0,
             reported_state: SyncState::NoPeers,
             out: DataOutbox::default(),
         };
@@ -646,9 +646,10 @@ impl Replica {
         }
     }
 
-    /// Returns the number of new entries that sync sessions have delivered in this run.
-    pub(crate) const fn synced_entries(&self) -> u64 {
-        self.synced_entries
+    /// Returns a number that grows while data is being downloaded: with each entry from a sync
+    /// session, and with each message that brings entries or a part of a blob.
+    pub(crate) const fn progress(&self) -> u64 {
+        self.progress
     }
 
     /// Returns a snapshot of the replica's state. Takes `&mut self` because the Merkle root is
@@ -716,6 +717,14 @@ impl Replica {
                 self.neighbours.on_push_dropped(self.now.instant, link);
             }
             return Err(DataMessageError::Dropped);
+        }
+
+        // On a slow line, a single entry with its blob can take many seconds.
+        if matches!(
+            message,
+            DataMessage::SyncResponse(_) | DataMessage::Blobs(_)
+        ) {
+            self.progress += 1;
         }
 
         match message {

@@ -324,10 +324,7 @@ fn only_a_new_entry_from_a_session_is_flushed_at_once() {
         assert_eq!(bot.actions().contains(&DataAction::Flush), is_flushed);
     }
     assert_eq!(bot.sent(BOB), [push_of(&note("a")), push_of(&note("b"))]);
-    assert_eq!(
-        (bot.replica.synced_entries(), bot.replica.report.added),
-        (1, 1)
-    );
+    assert_eq!((bot.replica.progress(), bot.replica.report.added), (1, 1));
 }
 
 #[test]
