@@ -292,8 +292,8 @@ impl Bot {
     ///
     /// # Errors
     ///
-    /// Returns [`ErrorKind::Unavailable`] if posts could not be sent, or the error that had stopped
-    /// the bot earlier, such as a full disk.
+    /// Returns [`ErrorKind::Unavailable`] if posts [may have reached no member](api::Stop), or the
+    /// error that had stopped the bot earlier, such as a full disk.
     pub async fn stop(&self) -> Result<(), Error> {
         let requested = self.request(api::Stop {}).await;
         self.stopped().await?;

@@ -139,6 +139,10 @@ impl Core {
         machines.heads.shut_down(now);
     }
 
+    pub(super) fn probe_posts(&mut self) {
+        self.links.probe_posts(self.now.instant);
+    }
+
     pub(super) fn close_all_links(&mut self) {
         self.with_links(Links::close_all);
         self.save_post_cursors();

@@ -13,7 +13,7 @@ use super::{LinkContext, Links};
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::node::{Action, Direction};
-use crate::protocol::link::{CloseCode, CloseReason, PeerError};
+use crate::protocol::link::{CloseCode, CloseReason, DEFAULT_IDLE_TIMEOUT, Link, PeerError};
 use crate::protocol::link_table::{Lane, LinkEntry, LinkStage, RestrictedLink};
 use crate::time::Instant;
 
@@ -102,6 +102,8 @@ impl Links {
         let was_blocked = entry.handle_written(cx.now.instant, bytes);
         while let Some(post) = entry.send_queue.pop_receipt() {
             cx.machines.broadcast.handle_post_sent(post);
+            entry.last_post = entry.last_post.max(Some((post, cx.now.instant)));
+            entry.is_last_post_probed = false;
         }
         was_blocked
     }
@@ -112,6 +114,41 @@ impl Links {
                 _ = link.probe(now);
             }
         }
+    }
+
+    /// Iterates over the links that have carried this bot's latest post, unless that is so old that
+    /// they would have timed out without delivering it.
+    fn carriers_of_last_post(&self, now: Instant) -> impl Iterator<Item = (LinkId, &LinkEntry)> {
+        let posts = self.table.iter().filter_map(|(_, entry)| entry.last_post);
+        let latest = posts.map(|(seq, _)| seq).max();
+        self.table.iter().filter(move |(_, entry)| {
+            entry.last_post.is_some_and(|(seq, written_at)| {
+                Some(seq) == latest && now.since(written_at) < DEFAULT_IDLE_TIMEOUT
+            })
+        })
+    }
+
+    /// Sends a PING after this bot's latest post (L-48). A post that the host has written can wait
+    /// in a socket's buffer for many seconds, and closing the socket can discard it.
+    pub(in crate::node) fn probe_posts(&mut self, now: Instant) {
+        // A link sends no second probe before the first is answered.
+        let due = self
+            .carriers_of_last_post(now)
+            .filter(|(_, entry)| !entry.is_last_post_probed && has_echoed_all_pings(entry));
+        for id in due.map(|(id, _)| id).collect::<Vec<_>>() {
+            if let Some(entry) = self.table.get_mut(id) {
+                entry.is_last_post_probed =
+                    entry.link_mut().is_some_and(|it| it.probe(now).is_ok());
+            }
+        }
+    }
+
+    /// Returns `true` if this bot has just sent a post, and no [probe](Self::probe_posts) has shown
+    /// that it has arrived.
+    pub(in crate::node) fn has_posts_in_flight(&self, now: Instant) -> bool {
+        let mut carriers = self.carriers_of_last_post(now).peekable();
+        carriers.peek().is_some()
+            && !carriers.any(|(_, entry)| entry.is_last_post_probed && has_echoed_all_pings(entry))
     }
 
     /// Pauses, resumes, flushes or closes each link that has changed since the previous call.
@@ -232,4 +269,8 @@ impl Links {
             self.send_verdict(cx, id);
         }
     }
+}
+
+fn has_echoed_all_pings(entry: &LinkEntry) -> bool {
+    entry.link().is_some_and(Link::has_echoed_all_pings)
 }

@@ -236,6 +236,10 @@ impl Requests {
         for (id, request) in released {
             self.execute_and_answer(core, id, request);
         }
+
+        if self.stop.is_draining() {
+            core.probe_posts();
+        }
         has_released || has_written
     }
 
@@ -332,7 +336,7 @@ impl Requests {
     /// Answers the requests that are held or wait for a commit, because the links are about to
     /// close.
     pub(super) fn begin_closing(&mut self, core: &mut Core) {
-        self.stop.begin_closing();
+        self.stop.begin_closing(core);
         for id in self.held.ids() {
             self.abort(core, id, Error::stopped());
         }

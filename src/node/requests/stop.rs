@@ -1,8 +1,8 @@
 //! Orderly shutdown.
 //!
-//! The node first *drains*: it finishes running commands and sends what it has queued. It then
-//! *closes* its links, waits until its state is durable, answers all requests, and emits
-//! [`Action::Stopped`].
+//! The node first *drains*: it finishes running commands, sends what it has queued, and waits for
+//! its latest post to arrive. It then *closes* its links, waits until its state is durable, answers
+//! all requests, and emits [`Action::Stopped`].
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -34,6 +34,8 @@ enum StopPhase {
 pub(super) struct Stopping {
     phase: StopPhase,
     requests: BTreeSet<RequestId>,
+    /// `true` if the links were closed before any had confirmed the latest post.
+    had_posts_in_flight: bool,
 }
 
 impl Stopping {
@@ -84,11 +86,13 @@ impl Stopping {
                 .iter()
                 .any(|(_, entry)| entry.send_queue.has_backlog())
         };
-        let is_drained = core.is_durable() && !has_work() && !has_backlog();
+        let is_drained =
+            core.is_durable() && !has_work() && !has_backlog() && !has_posts_in_flight(core);
         is_drained || deadline <= core.now().instant
     }
 
-    pub(super) const fn begin_closing(&mut self) {
+    pub(super) fn begin_closing(&mut self, core: &Core) {
+        self.had_posts_in_flight = has_posts_in_flight(core);
         self.phase = StopPhase::Closing;
     }
 
@@ -103,6 +107,11 @@ impl Stopping {
         }
         self.phase = StopPhase::Stopped;
         let result = match unsent_posts(core) {
+            0 if self.had_posts_in_flight => {
+                let message = "the bot has stopped, but no member has confirmed its latest posts";
+                Err(Error::new(ErrorKind::Unavailable, message)
+                    .with_hint("the line is slow or down, so they may be lost"))
+            }
             0 => Ok(Response::Stop(())),
             count => {
                 let message =
@@ -123,4 +132,8 @@ fn unsent_posts(core: &Core) -> usize {
     } else {
         machines.broadcast.pending_posts()
     }
+}
+
+fn has_posts_in_flight(core: &Core) -> bool {
+    core.links().has_posts_in_flight(core.now().instant)
 }

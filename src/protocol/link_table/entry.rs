@@ -40,6 +40,10 @@ pub(crate) struct LinkEntry {
     pub(crate) rate_limited_until: Option<Instant>,
     /// When the client gets its verdict, if that waits for the probe of an older link (L-55).
     pub(crate) verdict_at: Option<Instant>,
+    /// The sequence number of this bot's latest post that the host has written, and when it did.
+    pub(crate) last_post: Option<(u64, Instant)>,
+    /// `true` if a PING has followed that post, so that its ECHO shows the post's arrival.
+    pub(crate) is_last_post_probed: bool,
     /// When the handshake completed, or `None` if it has not.
     pub(crate) opened_at: Option<Instant>,
     /// The bot that this node tried to connect to, or `None` for an inbound link.
@@ -121,6 +125,8 @@ impl LinkEntry {
             rate_limit: TokenBucket::new(limits.link_message_rate, now),
             rate_limited_until: None,
             verdict_at: None,
+            last_post: None,
+            is_last_post_probed: false,
             opened_at: None,
             dialled,
             addresses: Vec::new(),

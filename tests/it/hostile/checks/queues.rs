@@ -168,15 +168,22 @@ fn completed_write_releases_queued_messages_at_once() {
 }
 
 #[test]
-fn stop_ends_as_soon_as_the_last_post_is_written() {
+fn stop_ends_as_soon_as_the_last_post_has_arrived() {
     let mut node = node();
-    let link = connect(&mut node, 2).id;
+    let mut peer = connect(&mut node, 2);
+    let link = peer.id;
     node.request(T0, publish_request(b"1"));
     node.request(T0, api::Stop::new());
     let drained = node.drain_stalled(T0, |_| true);
     assert_eq!(drained.closed, []);
     node.input(T0, Input::Written(link, drained.sent[&link].len()));
-    assert_eq!(node.drain(T0).closed, [link]);
+    let probed = node.drain(T0);
+    assert_eq!(probed.closed, []);
+
+    for sent in [drained.sent, probed.sent] {
+        peer.link.receive(T0, &sent[&link]);
+    }
+    assert_eq!(exchange(&mut node, &mut peer, T0).0.closed, [link]);
 }
 
 #[test]
