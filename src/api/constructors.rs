@@ -115,6 +115,7 @@ constructors! {
     }
     ListNamespaces() {}
     CompareData() {}
+    ReplicateData(timeout_ms: u64) {}
 
     Append(namespace: impl Into<String>, value: Json) {
         with_scope(scope: impl Into<String>);

@@ -271,6 +271,15 @@ request_types! {
     /// community, only a sample of the members is asked.
     #[derive(Default)]
     pub struct CompareData {}
+
+    /// Waits until each member with which this bot has a link has all the data that it has now.
+    ///
+    /// The response lists those that have not confirmed that in time. If there is no link, it comes
+    /// at once, and lists all other members. It is empty if the bot has no data.
+    pub struct ReplicateData {
+        /// How long to wait.
+        pub timeout_ms: u64,
+    }
 }
 
 api_types! {

@@ -135,6 +135,9 @@ request_types! {
 
     /// Leaves the community. This voids no entries, and the bot can write until the departure is
     /// committed. A reader keeps its cutoff, and the voters can set one later.
+    ///
+    /// The members accept no data from a former member, so the bot first spends up to five seconds
+    /// as in `replicate_data`. The receipt's message warns if members may still lack some.
     #[derive(Default)]
     pub struct Leave {}
 

@@ -199,6 +199,7 @@ methods! {
     "watch_endorsed": WatchEndorsed -> () | subscription;
     "namespaces": ListNamespaces -> Vec<NamespaceInfo>;
     "compare_data": CompareData -> Vec<super::NamedBot>;
+    "replicate_data": ReplicateData -> Vec<super::NamedBot>;
 
     "publish": Publish -> ();
     "subscribe": Subscribe -> () | subscription;

@@ -249,7 +249,11 @@ api_types! {
         Fetching,
         /// The bot is checking that it now has all entries.
         Confirming,
-        /// The reachable members have the same data as this bot.
+        /// Other members have confirmed that this bot had their data when it entered this phase,
+        /// apart from the writes of the last few seconds before it asked.
+        ///
+        /// Later writes, and those of a member that returns, may be on their way. This does not
+        /// show that the others have this bot's writes; `replicate_data` does.
         Synchronised,
     }
 

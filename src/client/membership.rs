@@ -129,6 +129,8 @@ impl Bot {
     }
 
     /// Leaves the community. The values that this bot has written stay valid.
+    ///
+    /// The receipt's message says if members may [lack some of them](api::Leave).
     pub fn leave(&self) -> Pending<Receipt> {
         self.request(api::Leave {})
     }

@@ -13,6 +13,30 @@ impl Requests {
     /// Executes a pending request, and answers it unless it has to wait.
     pub(super) fn execute_and_answer(&mut self, core: &mut Core, id: RequestId, request: Request) {
         let reply = self.execute(core, id, request);
+        self.answer(core, id, reply);
+    }
+
+    /// Continues one request that has waited for the neighbours to have this bot's data. Returns
+    /// `false` if there is none to continue.
+    pub(super) fn finish_replication(&mut self, core: &mut Core) -> bool {
+        let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
+        let finished = self.replications.pop_finished(cx, !self.stop.is_running());
+        let Some((id, replication, unconfirmed)) = finished else {
+            return false;
+        };
+
+        let reply = if replication.is_departure {
+            let since = replication.requested_at;
+            self.voting
+                .leave(cx, &self.readiness, id, since, &unconfirmed)
+        } else {
+            Ok(Reply::Now(Response::ReplicateData(unconfirmed)))
+        };
+        self.answer(core, id, reply);
+        true
+    }
+
+    fn answer(&mut self, core: &mut Core, id: RequestId, reply: Result<Reply, Error>) {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         match reply {
             Ok(Reply::Now(response)) => cx.finish(id, Ok(response)),
@@ -119,6 +143,7 @@ impl Requests {
             Request::WatchEndorsed(params) => self.watches.watch_endorsed(cx, id, params),
             Request::ListNamespaces(_) => read::list_namespaces(cx.core),
             Request::CompareData(_) => status::compare_data(cx),
+            Request::ReplicateData(params) => self.replications.replicate(cx, id, &params),
 
             // Posts, commands, direct messages and claims.
             Request::Publish(params) => posts::publish(cx, &params),
@@ -156,7 +181,7 @@ impl Requests {
             Request::Vote(params) => self.voting.vote(cx, &self.readiness, id, &params),
             Request::Withdraw(params) => self.voting.withdraw(cx, &self.readiness, id, &params),
             Request::Resign(_) => self.voting.resign(cx, &self.readiness, id),
-            Request::Leave(_) => self.voting.leave(cx, &self.readiness, id),
+            Request::Leave(_) => self.replications.prepare_departure(cx, id),
             Request::GetProof(params) => proposals::get_proof(cx, &params),
             Request::PrepareRecovery(params) => self.recoveries.prepare(cx, &params),
             Request::FetchCheckpoint(params) => self.recoveries.fetch(cx, id, &params),

@@ -15,7 +15,7 @@
 //! | `replies.rs` | Answers each request exactly once, and tracks the open subscriptions |
 //! | `held.rs` | Delays requests that will become possible in a moment |
 //! | `feed.rs` | The subscriptions to [`api::Events`] |
-//! | `read.rs`, `write.rs`, `watch.rs`, `collections.rs`, `blobs.rs` | Shared data |
+//! | `read.rs`, `write.rs`, `watch.rs`, `collections.rs`, `blobs.rs`, `replication.rs` | Shared data |
 //! | `posts.rs`, `inbox.rs`, `claims.rs` | Posts, direct messages and claims |
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
 //! | `members.rs`, `invitations.rs`, `recovery.rs` | Membership |
@@ -44,6 +44,7 @@ mod quota;
 mod read;
 mod readiness;
 mod recovery;
+mod replication;
 mod replies;
 mod status;
 mod stop;
@@ -76,6 +77,7 @@ use self::peers::Connects;
 use self::posts::Topics;
 use self::readiness::Readiness;
 use self::recovery::Recoveries;
+use self::replication::Replications;
 use self::replies::{Replies, Reply, Waiting};
 use self::stop::Stopping;
 use self::upgrade::UpgradeNotice;
@@ -131,6 +133,7 @@ pub(super) struct Requests {
     reads: IncompleteReads,
     log_scans: LogScans,
     watches: Watches,
+    replications: Replications,
     topics: Topics,
     inboxes: Inboxes,
     calls: Calls,
@@ -158,6 +161,7 @@ impl Requests {
             reads: IncompleteReads::default(),
             log_scans: LogScans::default(),
             watches: Watches::default(),
+            replications: Replications::default(),
             topics: Topics::default(),
             inboxes: Inboxes::restore(core, marks),
             calls: Calls::default(),
@@ -240,7 +244,7 @@ impl Requests {
         if self.stop.is_draining() {
             core.probe_posts();
         }
-        has_released || has_written
+        has_released || has_written || self.finish_replication(core)
     }
 
     /// Lets the received posts that are in order go to their subscriptions. Returns `true` if the
@@ -257,6 +261,7 @@ impl Requests {
             self.pause_notice.wake_at(),
             self.sleeps.wake_at(),
             self.connects.wake_at(),
+            self.replications.wake_at(),
             self.inboxes.wake_at(),
             self.handlers.wake_at(),
             self.renewals.wake_at(),
@@ -300,6 +305,7 @@ impl Requests {
         self.connects.remove(id);
         self.reads.remove(id);
         self.watches.remove(id);
+        self.replications.remove(id);
         self.topics.remove(id);
         self.inboxes.remove(id);
         self.calls.remove(id);

@@ -7,7 +7,8 @@ use core::time::Duration;
 use super::{Readiness, Reply, RequestContext, Waiting, invalid_argument, proposals};
 use crate::api::text::{describe_change, warnings};
 use crate::api::{
-    self, Choice, Error, ErrorKind, MemberRole, ProposalId, ProposedChange, RequestId, Response,
+    self, Choice, Error, ErrorKind, MemberRole, NamedBot, ProposalId, ProposedChange, RequestId,
+    Response,
 };
 use crate::identity::BotId;
 use crate::protocol::membership::{
@@ -118,21 +119,29 @@ impl Voting {
         Ok(self.await_commit(cx, readiness, id, receipt))
     }
 
+    /// Submits a departure that has waited for the neighbours since `requested_at`. The members in
+    /// `unconfirmed` may still lack data.
     pub(super) fn leave(
         &mut self,
         cx: &mut RequestContext<'_>,
         readiness: &Readiness,
         id: RequestId,
+        requested_at: Instant,
+        unconfirmed: &[NamedBot],
     ) -> Result<Reply, Error> {
-        cx.ledger()?;
+        let mut message = String::from("This bot leaves the community.");
+        if !unconfirmed.is_empty() {
+            message += &format!(" {}", unconfirmed_data(unconfirmed));
+        }
+
         let now = cx.core.now();
         let receipt = PendingReceipt {
             submission: cx.core.membership()?.leave(now, Departure::Exit)?,
             proposal: None,
-            message: "This bot leaves the community.".into(),
+            message,
             response: Response::Leave,
         };
-        Ok(self.await_commit(cx, readiness, id, receipt))
+        Ok(self.await_commit_since(cx, readiness, id, receipt, requested_at))
     }
 
     /// Lets a request wait for the commit of its submission, unless no quorum is to be expected.
@@ -143,9 +152,20 @@ impl Voting {
         id: RequestId,
         receipt: PendingReceipt,
     ) -> Reply {
+        self.await_commit_since(cx, readiness, id, receipt, cx.now())
+    }
+
+    fn await_commit_since(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        readiness: &Readiness,
+        id: RequestId,
+        receipt: PendingReceipt,
+        since: Instant,
+    ) -> Reply {
         let expects_links = readiness.first_links_deadline() > Some(cx.now());
         if cx.core.can_decide() || expects_links {
-            self.0.wait(id, receipt, Some(cx.now() + COMMIT_TIMEOUT))
+            self.0.wait(id, receipt, Some(since + COMMIT_TIMEOUT))
         } else {
             Reply::Durable(receipt.defer(cx))
         }
@@ -238,6 +258,18 @@ impl PendingReceipt {
             message: self.message,
         })
     }
+}
+
+/// Tells the owner of a departing bot that `members` may lack some of its data.
+fn unconfirmed_data(members: &[NamedBot]) -> String {
+    let subject = match members {
+        [member] => format!("{member} has"),
+        _ => format!("{} members have", members.len()),
+    };
+    format!(
+        "Some of its data may be left behind, because {subject} not confirmed having all of it. \
+         If values are missing, use `interbot export` here and `interbot import` at a member."
+    )
 }
 
 /// Returns the id and the summary of the open proposal that the owner means by `text`.

@@ -8,6 +8,7 @@ mod posts;
 mod readiness;
 mod responses;
 mod restores;
+mod slow_lines;
 
 use std::time::Duration;
 

@@ -106,8 +106,9 @@ export class Api {
    * Stops the bot, and responds when its state is durable and its links are closed.
    *
    * The bot first spends up to five seconds on running commands and on sending what it has
-   * queued. The request fails with the kind `unavailable` if posts could not be sent; the bot
-   * stops nevertheless.
+   * queued. The request fails with the kind `unavailable` if posts could not be sent, or if no
+   * member has confirmed the arrival of a post from the last 35 seconds. The bot stops
+   * nevertheless.
    */
   stop(options?: RequestOptions): Promise<null> {
     return this.#client.request("stop", {}, options);
@@ -322,6 +323,16 @@ export class Api {
    */
   compareData(options?: RequestOptions): Promise<Array<types.NamedBot>> {
     return this.#client.request("compare_data", {}, options);
+  }
+
+  /**
+   * Waits until each member with which this bot has a link has all the data that it has now.
+   *
+   * The response lists those that have not confirmed that in time. If there is no link, it
+   * comes at once, and lists all other members. It is empty if the bot has no data.
+   */
+  replicateData(params: types.ReplicateDataParams, options?: RequestOptions): Promise<Array<types.NamedBot>> {
+    return this.#client.request("replicate_data", params, options);
   }
 
   /**
@@ -581,6 +592,9 @@ export class Api {
   /**
    * Leaves the community. This voids no entries, and the bot can write until the departure is
    * committed. A reader keeps its cutoff, and the voters can set one later.
+   *
+   * The members accept no data from a former member, so the bot first spends up to five seconds
+   * as in `replicate_data`. The receipt's message warns if members may still lack some.
    */
   leave(options?: RequestOptions): Promise<types.Receipt> {
     return this.#client.request("leave", {}, options);

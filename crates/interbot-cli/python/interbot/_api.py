@@ -228,8 +228,9 @@ class Api:
         """Stops the bot, and responds when its state is durable and its links are closed.
 
         The bot first spends up to five seconds on running commands and on sending what it has
-        queued. The request fails with the kind `unavailable` if posts could not be sent; the
-        bot stops nevertheless.
+        queued. The request fails with the kind `unavailable` if posts could not be sent, or
+        if no member has confirmed the arrival of a post from the last 35 seconds. The bot
+        stops nevertheless.
         """
         reply: None = await self._client.request(
             "stop",
@@ -909,6 +910,28 @@ class Api:
         )
         return reply
 
+    async def replicate_data(
+        self,
+        *,
+        timeout_ms: int,
+    ) -> list[types.NamedBot]:
+        """Waits until each member with which this bot has a link has all the data that it has
+        now.
+
+        The response lists those that have not confirmed that in time. If there is no link, it
+        comes at once, and lists all other members. It is empty if the bot has no data.
+
+        Args:
+            timeout_ms: How long to wait.
+        """
+        reply: list[types.NamedBot] = await self._client.request(
+            "replicate_data",
+            {"timeout_ms": timeout_ms},
+            {},
+            list[types.NamedBot],
+        )
+        return reply
+
     async def publish(
         self,
         *,
@@ -1547,6 +1570,10 @@ class Api:
     ) -> types.Receipt:
         """Leaves the community. This voids no entries, and the bot can write until the departure
         is committed. A reader keeps its cutoff, and the voters can set one later.
+
+        The members accept no data from a former member, so the bot first spends up to five
+        seconds as in `replicate_data`. The receipt's message warns if members may still lack
+        some.
         """
         reply: types.Receipt = await self._client.request(
             "leave",
@@ -2521,6 +2548,7 @@ class BlockingApi(Wrapper):
     watch_endorsed = blocking_subscription(Api.watch_endorsed)
     namespaces = blocking(Api.namespaces)
     compare_data = blocking(Api.compare_data)
+    replicate_data = blocking(Api.replicate_data)
     publish = blocking(Api.publish)
     subscribe = blocking_subscription(Api.subscribe)
     send = blocking(Api.send)

@@ -64,10 +64,13 @@ struct DataNeighbour {
     sync_at: Option<Instant>,
     /// When to start a session because the neighbour has entries that pushes have not delivered.
     pull_at: Option<Instant>,
-    /// `true` if this bot has dropped a pushed entry since the latest session started.
-    has_dropped: bool,
+    /// `true` if only a session will do, whatever the neighbour's STATUS says. This bot has dropped
+    /// a pushed entry since the latest one started, or needs a confirmation of its own entries.
+    needs_session: bool,
     /// When this bot last started a session with the neighbour.
     last_session_at: Option<Instant>,
+    /// When this bot started the latest session that has converged.
+    converged_as_of: Option<Instant>,
     /// When the neighbour last showed that it is running, or about to run, a session with this bot.
     served_at: Option<Instant>,
     /// When the roots began to differ or, if that is later, a session was last productive.
@@ -185,8 +188,9 @@ impl DataNeighbours {
             announced_root: None,
             sync_at: None,
             pull_at: None,
-            has_dropped: false,
+            needs_session: false,
             last_session_at: None,
+            converged_as_of: None,
             served_at: None,
             diverged_since: None,
             is_divergence_reported: false,
@@ -285,7 +289,7 @@ impl DataNeighbours {
             // The match says nothing about entries after its as-of date, so a backlog is settled
             // only if there are none. A pull for a dropped push always stays scheduled.
             let covers_all_entries = summary.as_of >= summary.newest;
-            if covers_all_entries && !neighbour.has_dropped {
+            if covers_all_entries && !neighbour.needs_session {
                 neighbour.pull_at = None;
             }
 
@@ -363,9 +367,35 @@ impl DataNeighbours {
     /// Schedules a session, because this bot has dropped an entry that the neighbour pushed.
     pub(super) fn on_push_dropped(&mut self, now: Instant, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(&link) {
-            neighbour.has_dropped = true;
+            neighbour.needs_session = true;
             neighbour.schedule_pull(now);
         }
+    }
+
+    /// Returns the neighbours that have neither announced the local `root`, nor converged with this
+    /// bot in a session that began at or after `since`. Schedules a session with each, except on
+    /// the link that is `busy` with one.
+    pub(super) fn replicate(
+        &mut self,
+        now: Instant,
+        since: Instant,
+        root: Root,
+        busy: Option<LinkId>,
+    ) -> Vec<BotId> {
+        let mut unconfirmed = Vec::new();
+        for (link, neighbour) in &mut self.links {
+            let has_root = neighbour.summary.is_some_and(|it| it.root == Some(root));
+            if has_root || neighbour.converged_as_of >= Some(since) {
+                continue;
+            }
+
+            unconfirmed.push(neighbour.id);
+            if busy != Some(*link) && !neighbour.is_ahead {
+                neighbour.needs_session = true;
+                neighbour.schedule_pull(now);
+            }
+        }
+        unconfirmed
     }
 
     /// Returns a neighbour whose root keeps differing and that has not been reported yet.
@@ -494,7 +524,7 @@ impl DataNeighbours {
         for neighbour in self.links.values_mut() {
             // Several neighbours announce the same bulk write, and this bot may since have fetched
             // more of it than this one had. The summary does not cover a dropped push, though.
-            let is_overtaken = !neighbour.has_dropped
+            let is_overtaken = !neighbour.needs_session
                 && neighbour
                     .summary
                     .is_some_and(|summary| local.is_ahead_of(&summary));
@@ -535,7 +565,7 @@ impl DataNeighbours {
         if let Some(neighbour) = self.links.get_mut(&link) {
             neighbour.sync_at = None;
             neighbour.pull_at = None;
-            neighbour.has_dropped = false;
+            neighbour.needs_session = false;
             neighbour.last_session_at = Some(now);
             neighbour.first_rejected = None;
         }
@@ -560,6 +590,10 @@ impl DataNeighbours {
         let Some(neighbour) = self.links.get_mut(&link) else {
             return;
         };
+
+        if outcome == SyncOutcome::Converged {
+            neighbour.converged_as_of = neighbour.last_session_at;
+        }
 
         let was_productive = accepted > 0 || outcome == SyncOutcome::Converged;
         if was_productive {

@@ -53,6 +53,14 @@ impl EntryStore {
     }
 }
 
+impl InitiatorStore<'_> {
+    /// Returns `true` if some entries are not uploaded.
+    pub(crate) fn withholds_entries(&self) -> bool {
+        let newest = self.store.newest();
+        self.their_time.is_some_and(|time| is_future(time, newest))
+    }
+}
+
 impl SyncStore for InitiatorStore<'_> {
     fn tree(&mut self) -> &mut Tree {
         self.store.tree()

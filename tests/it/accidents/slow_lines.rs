@@ -1,0 +1,101 @@
+//! What a bot reports as complete is so at that instant, also on a slow line.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use interbot::api::ErrorKind;
+use interbot::sim::PathConfig;
+
+use super::*;
+
+async fn slow_community(sim: &Sim, bytes_per_second: u32) -> [Bot; 3] {
+    let mut path = PathConfig::default();
+    path.bytes_per_second = Some(bytes_per_second);
+    sim.with_network(|net| net.set_default_path(path));
+    sim.community(["ann", "bob", "cleo"]).await
+}
+
+async fn put_large_values(bot: &Bot, count: u64) {
+    for key in 0..count {
+        put(bot, &key.to_string(), &format!("{key:020000}")).await;
+    }
+}
+
+async fn count_values(bot: &Bot) -> u64 {
+    bot.map::<String>("facts").len("").await.unwrap()
+}
+
+#[test]
+fn departure_waits_for_the_data_or_says_that_some_is_left_behind() {
+    for (count, is_cut_off, clock_offset, is_complete) in [
+        (4, false, Duration::ZERO, true),
+        (40, false, Duration::ZERO, false),
+        (1, true, Duration::ZERO, false),
+        (1, false, HOUR, false),
+    ] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = slow_community(&sim, 40_000).await;
+            let ann = restart(&sim, &ann, ahead(clock_offset)).await;
+            sim.sleep(MINUTE).await;
+            if is_cut_off {
+                sim.partition([&ann], []);
+            }
+            put_large_values(&ann, count).await;
+
+            let start = sim.now();
+            let message = ann.leave().await.unwrap().message;
+            assert!(sim.now().since(start) <= 11 * SECOND);
+            assert_eq!(!message.contains("left behind"), is_complete, "{message}");
+            for bot in [&bob, &cleo] {
+                assert_eq!(count_values(bot).await == count, is_complete);
+            }
+        });
+    }
+}
+
+#[test]
+fn replication_ends_when_every_neighbour_has_the_data_although_the_bot_keeps_writing() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = slow_community(&sim, 40_000).await;
+        put_large_values(&ann, 100).await;
+        let writer = ann.clone();
+        sim.spawn(&ann, async move {
+            while writer.counter("karma").add("tea", 1).await.is_ok() {
+                writer.sleep(SECOND).await.unwrap();
+            }
+        });
+
+        let unconfirmed = ann.request(api::ReplicateData::new(1_000)).await.unwrap();
+        assert_eq!(unconfirmed.len(), 2);
+        let unconfirmed = ann.request(api::ReplicateData::new(120_000)).await;
+        assert_eq!(unconfirmed, Ok(Vec::new()));
+        for bot in [&bob, &cleo] {
+            assert_eq!(count_values(bot).await, 100);
+        }
+    });
+}
+
+#[test]
+fn stop_succeeds_only_if_the_posts_have_arrived() {
+    for (count, expected) in [(2, Ok(())), (10, Err(ErrorKind::Unavailable))] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, _] = slow_community(&sim, 8_000).await;
+            let received = Rc::new(Cell::new(0));
+            let counter = received.clone();
+            let mut posts = bob.topic::<String>("news").subscribe();
+            sim.spawn(&bob, async move {
+                while posts.next().await.is_some() {
+                    counter.set(counter.get() + 1);
+                }
+            });
+
+            // All of these fit into the buffers of a connection.
+            let body = "x".repeat(8_000);
+            for _ in 0..count {
+                ann.topic("news").publish(&body).await.unwrap();
+            }
+            assert_eq!(ann.stop().await.map_err(|error| error.kind), expected);
+            assert_eq!(received.get() == count, expected.is_ok());
+        });
+    }
+}
