@@ -14,7 +14,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use interbot::BotId;
-use interbot::api::{Error, ErrorKind, JoinPhase, JoinProgress, MemberStatus, Status, SyncPhase};
+use interbot::api::{
+    Error, ErrorKind, JoinPhase, JoinProgress, MemberStatus, ReplicateData, Status, SyncPhase,
+};
 use interbot::client::Bot;
 use tokio::time::Instant;
 
@@ -173,8 +175,9 @@ impl Migration {
     /// to the new community. Afterwards, start the bot again, also after an error.
     ///
     /// A bot with fellow members must keep running until it has left them, which is given 20 s.
-    /// Before that, it waits up to two minutes for its data to be synchronised with theirs. If it
-    /// stops meanwhile, this fails with [`ErrorKind::Stopped`].
+    /// Before that, it waits up to two minutes for its neighbours to have its data, and otherwise
+    /// [reports](MigrationReport::may_have_left_data) that. If it stops meanwhile, this fails with
+    /// [`ErrorKind::Stopped`].
     ///
     /// The old state is kept in the data directory. If the old community has other members, the bot
     /// leaves it. A sole member copies the data, all of which counts against its quota:
@@ -202,15 +205,15 @@ impl Migration {
         // Only the program's bot can leave, because the other members may depend on its listener.
         // Once it has left, it has no data to copy, and the move needs only a rename. The last
         // voter cannot leave (M-13), so of bots that move at once, one remains as the sole member.
+        let mut is_replicated = true;
         if self.applicant.is_some() && !self.was_sole_member {
-            if synchronise(&self.current).await {
-                leave(&self.current).await;
-            }
-
-            // An owner who has stopped the bot meanwhile has cancelled the move.
-            if let Err(stopped) = self.current.status().await {
-                self.cancel().await;
-                return Err(stopped);
+            match depart(&self.current).await {
+                Ok(is_confirmed) => is_replicated = is_confirmed,
+                // An owner who has stopped the bot meanwhile has cancelled the move.
+                Err(stopped) => {
+                    self.cancel().await;
+                    return Err(stopped);
+                }
             }
         }
 
@@ -244,6 +247,8 @@ impl Migration {
             let _ = self.resign().await;
         }
         let mut report = result?;
+        report.may_have_left_data =
+            !is_replicated && report.outcome == MigrationOutcome::NotSoleMember;
 
         unblock(move || {
             // The new state has been moved out of this directory. Only the lock and the states of
@@ -507,22 +512,38 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
     })
 }
 
-/// Waits a while for the other members to have the data of `bot`, because they accept none from a
-/// former member. Returns `false` if it cannot leave, because it reaches nobody or has stopped.
-async fn synchronise(bot: &Bot) -> bool {
+/// Waits a while for the neighbours to have the data of `bot`, because they accept none from a
+/// former member, and then leaves. Returns `true` if they have confirmed the data.
+///
+/// Fails only if the bot has stopped.
+async fn depart(bot: &Bot) -> Result<bool, Error> {
     let start = Instant::now();
-    while let Ok(status) = bot.status().await {
-        let has_fellows = status.is_member && status.members > 1;
-        let is_synchronised = status.data.phase == SyncPhase::Synchronised;
-        if !has_fellows || is_synchronised || start.elapsed() >= SYNC_TIMEOUT {
-            return true;
+    let is_replicated = loop {
+        let status = bot.status().await?;
+        if !status.is_member {
+            return Ok(true);
         }
-        if status.links == 0 && start.elapsed() >= LEAVE_TIMEOUT {
-            break;
+
+        // Without a link, the response comes at once.
+        let remaining = SYNC_TIMEOUT.saturating_sub(start.elapsed());
+        let request = ReplicateData::new(remaining.as_millis() as u64);
+        let is_replicated = bot.request(request).await.is_ok_and(|it| it.is_empty());
+
+        // A departure that is submitted without a link would be committed as soon as one opens,
+        // before the data has crossed it.
+        if status.links == 0 && status.members > 1 {
+            if start.elapsed() >= LEAVE_TIMEOUT {
+                return Ok(is_replicated);
+            }
+        } else if is_replicated || start.elapsed() >= SYNC_TIMEOUT {
+            break is_replicated;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    false
+    };
+
+    leave(bot).await;
+    bot.status().await?;
+    Ok(is_replicated)
 }
 
 /// Leaves the community of `bot`, and waits a while for its members to confirm that.

@@ -20,6 +20,8 @@ pub struct MigrationReport {
     pub kept: Vec<ValueKey>,
     /// `true` if the old community has other members and has not confirmed that the bot left.
     pub is_still_member: bool,
+    /// `true` if the bot has moved before the members that stay had confirmed all of its data.
+    pub may_have_left_data: bool,
     /// The directory that holds the state from before the move.
     pub previous_state: Option<PathBuf>,
 }
@@ -81,6 +83,11 @@ impl fmt::Display for MigrationReport {
                 f,
                 "\nKeys where the new community's version was kept: {count} ({keys}{rest})."
             )?;
+        }
+
+        if self.may_have_left_data {
+            f.write_str("\nThe old community has not confirmed having all of this bot's data. ")?;
+            f.write_str("If values are missing there, export them from the previous data.")?;
         }
 
         if self.is_still_member {

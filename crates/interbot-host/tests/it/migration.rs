@@ -241,30 +241,37 @@ async fn last_bot_takes_the_data_along_although_the_applications_overlap() {
 }
 
 #[tokio::test]
-async fn bot_leaves_only_when_a_returning_member_has_its_writes() {
-    let dirs = Dirs::new();
-    let [ann, bob] = dirs.pair().await;
-    eventually(async || (ann.health().await.unwrap().thresholds.voters == 2).then_some(())).await;
-    let friend = dirs.create("friend").await;
-    bob.stop().await.unwrap();
+async fn bot_leaves_only_when_its_neighbour_has_its_writes() {
+    for is_returning in [false, true] {
+        let dirs = Dirs::new();
+        let [ann, mut bob] = dirs.pair().await;
+        let voters = async || ann.health().await.unwrap().thresholds.voters;
+        eventually(async || (voters().await == 2).then_some(())).await;
+        let friend = dirs.create("friend").await;
+        let invitation = invite_learner(&friend).await;
+        let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
+            .await
+            .unwrap();
+        soon(migration.admitted(|_| {})).await.unwrap();
+        if is_returning {
+            bob.stop().await.unwrap();
+        }
 
-    // These take longer to transfer than a departure takes to commit.
-    let write = async |number: u32| {
-        let key = format!("{number:04}");
-        put(&ann, &key, &key.repeat(2_500)).await;
-    };
-    futures_util::future::join_all((0..1_000).map(write)).await;
+        // These take longer to transfer than a departure takes to commit.
+        let write = async |number: u32| {
+            let key = format!("{number:04}");
+            put(&ann, &key, &key.repeat(2_500)).await;
+        };
+        futures_util::future::join_all((0..1_000).map(write)).await;
 
-    let invitation = invite_learner(&friend).await;
-    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
-        .await
-        .unwrap();
-    soon(migration.admitted(|_| {})).await.unwrap();
-    let finished = tokio::spawn(migration.finish());
-    let bob = dirs.bot("bob").start().await.unwrap();
-
-    assert!(!soon(finished).await.unwrap().unwrap().is_still_member);
-    assert_eq!(bob.status().await.unwrap().data.entries, 1_000);
+        let finished = tokio::spawn(migration.finish());
+        if is_returning {
+            bob = dirs.bot("bob").start().await.unwrap();
+        }
+        let report = soon(finished).await.unwrap().unwrap();
+        assert!(!report.is_still_member && !report.may_have_left_data);
+        assert_eq!(bob.status().await.unwrap().data.entries, 1_000);
+    }
 }
 
 #[tokio::test]
@@ -314,9 +321,11 @@ async fn bot_without_a_quorum_moves_and_reports_that_it_is_still_listed() {
     let [ann, bob] = dirs.pair().await;
     let friend = dirs.create("friend").await;
     bob.stop().await.unwrap();
+    put(&ann, "tea", "hot").await;
 
     let report = migrate(&dirs, "ann", &ann, &invite_learner(&friend).await).await;
     assert!(report.to_string().contains("still lists this bot"));
+    assert!(report.to_string().contains("all of this bot's data"));
 }
 
 #[tokio::test]
