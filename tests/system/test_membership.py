@@ -342,6 +342,18 @@ def test_last_listener_is_warned_before_it_leaves(testbed):
     assert warning in execute(ann.name, f"migrate {elsewhere}").stderr
 
 
+def test_leave_warns_of_data_that_no_member_has(testbed):
+    ann, bob = community(testbed, 2)
+    warning = f"may not have reached {bob.name}"
+    ann.run("put facts tea hot")
+    assert warning not in execute(ann.name, "leave", 2).stderr
+
+    bob.stop()
+    ann.run("put facts tea cold")
+    assert warning in execute(ann.name, "leave", 2).stderr
+    assert "may be left behind" in ann.run("leave --yes")
+
+
 def test_stop_cancels_a_move_that_waits_for_its_departure(testbed):
     ann, bob, third, _ = community(testbed, 4)
     elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::{proof, recovery};
 use crate::config::read_text;
 use crate::error::{Result, invalid};
-use crate::output::{Table, escape_lines, id_prefix, millis, now, time, views};
+use crate::output::{Table, escape_lines, id_prefix, labels, millis, now, time, views};
 use crate::session::Session;
 
 /// The rules that `create --rule` and `propose amend` accept.
@@ -342,6 +342,7 @@ impl MembershipVerb {
                 warn_of_resignation(session).await?;
                 warn_if_last_listener(session).await?;
                 if !yes {
+                    warn_of_unconfirmed_data(session).await?;
                     session
                         .output
                         .confirm("To return, this bot needs an invitation and a vote. Leave?")?;
@@ -451,6 +452,18 @@ async fn warn_if_last_listener(session: &Session) -> Result<()> {
     let members = session.request(api::ListMembers::new()).await?;
     if let Some(warning) = interbot_chat::last_listener_warning(&members, status.bot.id) {
         session.output.warning(warning);
+    }
+    Ok(())
+}
+
+/// Warns while the owner can still wait. The receipt of a departure would warn too late for that.
+async fn warn_of_unconfirmed_data(session: &Session) -> Result<()> {
+    let unconfirmed = session.request(api::ReplicateData::new(5_000)).await?;
+    if !unconfirmed.is_empty() {
+        session.output.warning(&format!(
+            "some of this bot's data may not have reached {} yet, and never will once it has left",
+            labels(&unconfirmed)
+        ));
     }
     Ok(())
 }
