@@ -19,7 +19,7 @@ use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostDelivery, PostId};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
-use crate::time::Instant;
+use crate::time::{Instant, UnixMillis};
 
 /// How long a post may be on an open link, because a full send queue drains slowly.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
@@ -46,8 +46,12 @@ pub(super) struct Author {
     count: usize,
     /// `true` if the bot has lost stored state since its latest request.
     has_lost_storage: bool,
+    /// The latest time that the bot's wall clock has shown.
+    latest_wall: UnixMillis,
+    /// `true` if the bot has started this run with a wall clock that had gone back.
+    has_clock_gone_back: bool,
     /// The positions at which the bot may have gone on with a lower incarnation, because it had
-    /// lost its state and a clock had been wrong (H-8.1).
+    /// lost its state and its clock had gone back (H-8.1).
     rollbacks: BTreeSet<usize>,
     /// The contents of the requests of this run that have not been answered.
     unanswered: BTreeMap<RequestId, Content>,
@@ -134,7 +138,10 @@ pub(super) struct PostModel {
 
 impl PostModel {
     pub(super) fn on_start(&mut self, net: &Network, bot: usize) {
-        self.authors.entry(bot).or_default().unanswered.clear();
+        let author = self.authors.entry(bot).or_default();
+        author.unanswered.clear();
+        author.has_clock_gone_back = net.clocks(bot).wall < author.latest_wall;
+
         let receiver = self.receivers.entry(bot).or_default();
         receiver.started_at = net.now();
         receiver.local_start = net.local_time(bot);
@@ -175,6 +182,9 @@ impl PostModel {
         bot: usize,
         seen: &SimObservation,
     ) -> Verdict {
+        let own = self.authors.entry(bot).or_default();
+        own.latest_wall = own.latest_wall.max(net.clocks(bot).wall);
+
         let receiver = self.receivers.entry(bot).or_default();
         let uptime = net.local_time(bot).since(receiver.local_start);
         let author = |id: &BotId| self.authors.get(&subjects.honest(net, id)?);
@@ -205,8 +215,7 @@ impl PostModel {
     /// group now owe the delivery of that post.
     fn on_publish(&mut self, net: &Network, bot: usize, id: RequestId, content: Content) {
         let author = self.authors.entry(bot).or_default();
-        if core::mem::take(&mut author.has_lost_storage) && net.disturbances().has_had_wrong_clock()
-        {
+        if core::mem::take(&mut author.has_lost_storage) && author.has_clock_gone_back {
             author.rollbacks.insert(author.count);
         }
 

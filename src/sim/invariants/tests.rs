@@ -341,28 +341,32 @@ fn reordered_posts_are_found() {
 }
 
 #[test]
-fn reordered_posts_are_excused_only_across_a_loss_of_state_with_a_wrong_clock() {
-    for (is_clock_wrong, loss_before, expected) in [
-        (true, b"2", None),
-        (true, b"1", Some(FifoOrder)),
-        (false, b"2", Some(FifoOrder)),
+fn reordered_posts_are_excused_only_if_the_author_loses_its_state_and_its_clock_goes_back() {
+    const HOUR_MS: i64 = 3_600_000;
+    for (clock_of, offset_ms, loses_state, expected) in [
+        (ANN, -HOUR_MS, true, None),
+        (ANN, -HOUR_MS, false, Some(FifoOrder)),
+        (ANN, HOUR_MS, true, Some(FifoOrder)),
+        (BOB, -HOUR_MS, true, Some(FifoOrder)),
+        (ANN, 0, true, Some(FifoOrder)),
     ] {
         let result = Sim::try_run(1, async |sim| {
-            let [ann, _] = sim.community(["ann", "bob"]).await;
-            if is_clock_wrong {
-                sim.set_clock_offset(&ann, -1);
+            let bots = sim.community(["ann", "bob"]).await;
+            let first = intercept_post(&sim, b"1");
+            sim.crash(&bots[ANN]);
+            sim.set_clock_offset(&bots[clock_of], offset_ms);
+            if loses_state {
+                plant(&sim, ANN, SimObservation::StorageLost);
             }
-            let [first, second] = [b"1", b"2"].map(|body| {
-                if body == loss_before {
-                    plant(&sim, ANN, SimObservation::StorageLost);
-                }
-                intercept_post(&sim, body)
-            });
-            plant_post(&sim, second);
+            sim.restart(&bots[ANN]).await;
+            // Until then, a wrong clock can make bob skip the post (P-7.3).
+            sim.sleep(300 * SECOND).await;
+
+            plant_post(&sim, intercept_post(&sim, b"2"));
             plant_post(&sim, first);
         });
         let found = result.err().map(|it| it.violation.unwrap().invariant);
-        assert_eq!(found, expected);
+        assert_eq!(found, expected, "{clock_of} {offset_ms} {loses_state}");
     }
 }
 
