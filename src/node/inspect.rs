@@ -169,6 +169,14 @@ impl Node {
         self.core.community()
     }
 
+    pub(crate) fn is_member(&self) -> bool {
+        self.core.machines().is_member()
+    }
+
+    pub(crate) fn member_link(&self, peer: &BotId) -> Option<super::LinkId> {
+        self.core.links().member_link(peer)
+    }
+
     pub(crate) fn is_outdated(&self) -> bool {
         self.core.machines().is_outdated()
     }

@@ -146,6 +146,13 @@ impl SimHost {
     }
 
     /// Returns the node, or `None` if the host is down or runs an adversary.
+    pub(super) fn node(&self) -> Option<&Node> {
+        match &self.actor {
+            Some(Actor::Node(node)) => Some(node),
+            _ => None,
+        }
+    }
+
     pub(super) fn node_mut(&mut self) -> Option<&mut Node> {
         match &mut self.actor {
             Some(Actor::Node(node)) => Some(node),

@@ -241,10 +241,8 @@ impl Network {
     #[must_use]
     #[doc(hidden)]
     pub fn node(&self, bot: BotRef) -> &Node {
-        match &self.hosts[bot.0].actor {
-            Some(Actor::Node(node)) => node,
-            _ => panic!("bot {} is down or an adversary", bot.0),
-        }
+        let node = self.hosts[bot.0].node();
+        node.unwrap_or_else(|| panic!("bot {} is down or an adversary", bot.0))
     }
 
     /// Makes `from` connect to `to` and redial whenever the link is lost, with a

@@ -10,6 +10,7 @@ use crate::api::{self, Error, Request, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::{Direction, Event, LinkId, Monitor};
 use crate::protocol::broadcast::Post;
+use crate::protocol::data::DataMessage;
 
 /// An observation, with the index of its bot.
 pub(super) type BotObservation = (usize, SimObservation);
@@ -33,6 +34,8 @@ pub(super) enum SimObservation {
     PostSent(Post),
     /// A post has arrived on a link. The bot has yet to validate it.
     PostReceived(Post),
+    /// A message about the shared data has arrived from this peer, or was queued for it.
+    Data(LinkId, BotId, Direction, DataMessage),
     /// Durable items were destroyed, or replaced by older ones.
     StorageLost,
     /// The checker has rejected the previous observation.
@@ -104,7 +107,11 @@ impl Monitor for Probe {
         self.report(SimObservation::Protocol(event.clone()));
     }
 
-    fn on_message(&self, _: LinkId, _: Option<BotId>, direction: Direction, message: &Bytes) {
+    fn on_message(&self, link: LinkId, peer: Option<BotId>, direction: Direction, message: &Bytes) {
+        if let (Some(peer), Ok(message)) = (peer, DataMessage::decode(message)) {
+            return self.report(SimObservation::Data(link, peer, direction, message));
+        }
+
         let Ok(post) = Post::decode(message) else {
             return;
         };

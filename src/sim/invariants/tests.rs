@@ -11,9 +11,11 @@ use crate::api::{self, Checkpoint, Choice, Json, ProposedChange, RequestId};
 use crate::client::Bot;
 use crate::node::{Event, Input, LinkId, Monitor};
 use crate::protocol::broadcast::{Post, PostDelivery};
+use crate::protocol::data::DataEvent;
+use crate::protocol::data::replica::SyncState;
 use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
 use crate::sim::observation::SimObservation;
-use crate::sim::{Attack, BotRef, Fault, Network, Sim};
+use crate::sim::{Attack, BotRef, Fault, Network, PathConfig, Sim};
 use crate::storage::BLOB_PREFIX;
 use crate::time::Now;
 
@@ -702,6 +704,84 @@ fn cutoff_does_not_excuse_an_earlier_write_with_a_slow_clock() {
 
         undo_secretly(sim, ann.map("facts").put("tea", &2).into_future()).await;
     });
+}
+
+/// Restarts bob, and cuts him off a second later, while he downloads a value from ann.
+async fn interrupt_download(sim: &Sim, [ann, bob, cat]: [Bot; 3]) {
+    sim.crash(&bob);
+    sim.crash(&cat);
+    let value = "x".repeat(64_000);
+    ann.map("facts").put("tea", &value).await.unwrap();
+    sim.sleep(60 * SECOND).await;
+
+    let path = PathConfig {
+        bytes_per_second: Some(8_000),
+        ..PathConfig::default()
+    };
+    sim.with_network(|net| net.set_default_path(path));
+    let bob = sim.restart(&bob).await;
+    sim.sleep(SECOND).await;
+    sim.partition([&bob], []);
+}
+
+#[test]
+fn early_report_of_synchronisation_is_found_until_the_neighbour_has_been_silent_for_30_s() {
+    let report = |pause: Duration| {
+        Sim::try_run(1, async |sim| {
+            interrupt_download(&sim, sim.community(["ann", "bob", "cat"]).await).await;
+            sim.sleep(pause).await;
+            let state = DataEvent::State(SyncState::Synchronised { confirmations: 1 });
+            let event = Event::Data(Box::new(state));
+            plant(&sim, BOB, SimObservation::Protocol(event));
+        })
+    };
+    let failure = report(27 * SECOND).unwrap_err();
+    assert!(
+        failure.cause.contains("without 1 entries of ann"),
+        "{failure}"
+    );
+    assert_eq!(report(30 * SECOND), Ok(()));
+}
+
+#[test]
+fn early_readiness_is_found_until_the_download_has_stalled_for_10_s() {
+    let report = |pause: Duration| {
+        Sim::try_run(1, async |sim| {
+            interrupt_download(&sim, sim.community(["ann", "bob", "cat"]).await).await;
+            sim.sleep(pause).await;
+            let response = Ok(api::Response::Ready(()));
+            plant(
+                &sim,
+                BOB,
+                SimObservation::Response(RequestId(u64::MAX), response),
+            );
+        })
+    };
+    let failure = report(7 * SECOND).unwrap_err();
+    assert!(failure.cause.contains("is ready before"), "{failure}");
+    assert_eq!(report(10 * SECOND), Ok(()));
+}
+
+#[test]
+fn departure_that_leaves_data_behind_without_a_warning_is_found() {
+    expect(
+        TruthfulReports,
+        "leaves data behind",
+        async |sim, [ann, ..]| {
+            sim.partition([&ann], []);
+            ann.map("facts").put("tea", &1).await.unwrap();
+
+            let id = RequestId(u64::MAX);
+            let receipt = api::Receipt {
+                proposal: None,
+                pending: None,
+                message: "This bot leaves the community.".into(),
+            };
+            let response = Ok(api::Response::Leave(receipt));
+            plant(sim, ANN, SimObservation::Request(id, api::Leave {}.into()));
+            plant(sim, ANN, SimObservation::Response(id, response));
+        },
+    );
 }
 
 #[test]

@@ -98,7 +98,7 @@ pub struct ReceivedEntry {
 
 /// What a sync request asks of the responder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RequestKind {
+pub(crate) enum RequestKind {
     /// Compare the whole tree.
     CompareTree,
     /// Compare a proper subtree.
@@ -112,7 +112,7 @@ pub(super) enum RequestKind {
 /// # Errors
 ///
 /// Returns [`DecodeError`] if the request is malformed.
-pub(super) fn request_kind(request: &[u8]) -> Result<RequestKind, DecodeError> {
+pub(crate) fn request_kind(request: &[u8]) -> Result<RequestKind, DecodeError> {
     Ok(match SyncRequest::decode(request)? {
         SyncRequest::Compare {
             prefix: Prefix::ALL,

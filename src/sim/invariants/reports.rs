@@ -1,0 +1,358 @@
+//! Checks what a bot reports about its data against the stores of the other bots.
+//!
+//! A neighbour *offers* its entries when a link opens, and whenever the bot asks it to compare the
+//! whole trees. A bot that then reports that it is synchronised must have those that the date of
+//! the neighbour's latest STATUS covers.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Invariant, Subjects, Verdict};
+use crate::api::{Request, RequestId, Response};
+use crate::identity::BotId;
+use crate::node::{Direction, Event, LinkId};
+use crate::protocol::data::replica::{RootSummary, SyncState};
+use crate::protocol::data::sync::{RequestKind, request_kind};
+use crate::protocol::data::{DataEvent, DataMessage, EntryVersion, SignedEntry};
+use crate::protocol::link::LinkKind;
+use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::SimObservation;
+use crate::time::Instant;
+
+/// A bot gives up on a neighbour that sends nothing for this long in a session.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A bot is ready without the data once synchronising has made no progress for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A bot waits no longer than this for one neighbour's data, or to become ready.
+const MAX_WAIT: Duration = Duration::from_secs(600);
+
+/// The course of a transfer, on the receiver's clock.
+#[derive(Clone, Copy)]
+struct Transfer {
+    started_at: Instant,
+    progress_at: Instant,
+    longest_pause: Duration,
+}
+
+impl Transfer {
+    const fn new(now: Instant) -> Self {
+        Self {
+            started_at: now,
+            progress_at: now,
+            longest_pause: Duration::ZERO,
+        }
+    }
+
+    fn on_progress(&mut self, now: Instant) {
+        self.longest_pause = self.longest_pause.max(now.since(self.progress_at));
+        self.progress_at = now;
+    }
+
+    fn has_timed_out(self, now: Instant, max_pause: Duration) -> bool {
+        self.longest_pause.max(now.since(self.progress_at)) >= max_pause
+            || now.since(self.started_at) >= MAX_WAIT
+    }
+}
+
+/// What one bot has been offered on its latest link with another.
+#[derive(Default)]
+struct Offer {
+    /// The offered entries that the bot lacked.
+    entries: Vec<SignedEntry>,
+    /// The neighbour's latest STATUS, and the link on which it has arrived.
+    status: Option<(RootSummary, LinkId)>,
+    /// The bot's latest comparison of the whole trees.
+    session: Option<Transfer>,
+    /// `true` if the neighbour has started a session itself, or announced that it would.
+    is_catching_up: bool,
+}
+
+/// One run of a bot.
+#[derive(Default)]
+struct Run {
+    /// By the index of the neighbour.
+    offers: BTreeMap<usize, Offer>,
+    /// The wait for the data since the start or the admission. `None` if the bot is no member.
+    start_up: Option<Transfer>,
+    /// The as-of date of the bot's latest root query.
+    as_of: EntryVersion,
+    /// For each open request that promises to leave no data behind: the count of
+    /// [`Network::disturbances`] and the bot's entries at that time.
+    departures: BTreeMap<RequestId, (u64, Vec<SignedEntry>)>,
+    has_linked: bool,
+    has_synchronised: bool,
+    is_synchronised: bool,
+}
+
+#[derive(Default)]
+pub(super) struct ReportModel {
+    runs: BTreeMap<usize, Run>,
+}
+
+impl ReportModel {
+    pub(super) fn on_start(&mut self, net: &Network, bot: usize) {
+        let run = Run {
+            start_up: Some(Transfer::new(net.local_time(bot))),
+            ..Run::default()
+        };
+        self.runs.insert(bot, run);
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        seen: &SimObservation,
+    ) -> Verdict {
+        let (Some(node), Some(run)) = (net.hosts[bot].node(), self.runs.get_mut(&bot)) else {
+            return Ok(());
+        };
+        let now = net.local_time(bot);
+
+        // An admission counts like a start.
+        if node.is_member() {
+            run.start_up.get_or_insert(Transfer::new(now));
+        } else {
+            *run = Run {
+                offers: core::mem::take(&mut run.offers),
+                departures: core::mem::take(&mut run.departures),
+                ..Run::default()
+            };
+        }
+
+        match seen {
+            SimObservation::Protocol(Event::LinkUp {
+                peer,
+                kind: LinkKind::Member,
+                ..
+            }) => {
+                if !core::mem::replace(&mut run.has_linked, true) {
+                    run.on_progress(now);
+                }
+                self.on_link_up(net, bot, peer);
+            }
+            SimObservation::Data(link, peer, direction, message) => {
+                // A restricted link drops these messages (M-48).
+                if node.member_link(peer) == Some(*link)
+                    && let Some(peer) = net.index_of(peer)
+                {
+                    run.on_message(net, (bot, peer), *link, *direction, message);
+                }
+            }
+            SimObservation::Protocol(Event::Data(event)) => {
+                if let DataEvent::State(state) = **event {
+                    return run.on_state(net, subjects, bot, state);
+                }
+            }
+            SimObservation::Response(_, Ok(Response::Ready(()))) => {
+                let has_timed_out = |wait: Transfer| wait.has_timed_out(now, STALL_TIMEOUT);
+                // An outdated bot shares no data (M-68.3).
+                let has_given_up = run.start_up.is_some_and(has_timed_out) || node.is_outdated();
+                if !run.has_synchronised && !has_given_up {
+                    let message = "is ready before it was synchronised, and before any timeout";
+                    return Invariant::TruthfulReports.violated(bot, message);
+                }
+            }
+            SimObservation::Request(id, Request::Leave(_) | Request::ReplicateData(_)) => {
+                let entries = node.data().entries().cloned().collect();
+                let disturbances = net.disturbances().count();
+                run.departures.insert(*id, (disturbances, entries));
+            }
+            SimObservation::Response(id, result) => {
+                // After a fault, the bot that had the entries may have lost them.
+                if let Some((disturbances, entries)) = run.departures.remove(id)
+                    && disturbances == net.disturbances().count()
+                    && result.as_ref().is_ok_and(leaves_nothing_behind)
+                {
+                    return check_replicated(net, subjects, bot, &entries);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Notes that `offerer` has opened a link with `peer`, and is about to announce its root.
+    fn on_link_up(&mut self, net: &Network, offerer: usize, peer: &BotId) {
+        if let Some(peer) = net.index_of(peer)
+            && let Some(run) = self.runs.get_mut(&peer)
+        {
+            let offer = Offer {
+                entries: entries_lacked_by(net, peer, offerer),
+                ..Offer::default()
+            };
+            run.offers.insert(offerer, offer);
+        }
+    }
+}
+
+impl Run {
+    fn on_progress(&mut self, now: Instant) {
+        if let Some(start_up) = &mut self.start_up {
+            start_up.on_progress(now);
+        }
+    }
+
+    fn on_message(
+        &mut self,
+        net: &Network,
+        (bot, peer): (usize, usize),
+        link: LinkId,
+        direction: Direction,
+        message: &DataMessage,
+    ) {
+        use DataMessage::{Backlog, Blobs, RootQuery, Status, SyncRequest, SyncResponse};
+        let now = net.local_time(bot);
+        let offer = self.offers.entry(peer).or_default();
+
+        match (direction, message) {
+            (Direction::Inbound, Status(summary) | Backlog(summary)) => {
+                offer.status = Some((*summary, link));
+                offer.is_catching_up |= !summary.is_synchronised;
+            }
+            (Direction::Inbound, SyncRequest(_)) => offer.is_catching_up = true,
+            (Direction::Inbound, SyncResponse(_) | Blobs(_)) => {
+                if let Some(session) = &mut offer.session {
+                    session.on_progress(now);
+                }
+                self.on_progress(now);
+            }
+            (Direction::Outbound, RootQuery(query)) if query.requester == net.id(BotRef(bot)) => {
+                self.as_of = query.as_of;
+            }
+            (Direction::Outbound, SyncRequest(request))
+                if request_kind(request) == Ok(RequestKind::CompareTree) =>
+            {
+                offer.entries = entries_lacked_by(net, bot, peer);
+                offer.session = Some(Transfer::new(now));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_state(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        state: SyncState,
+    ) -> Verdict {
+        let SyncState::Synchronised { confirmations } = state else {
+            self.is_synchronised = false;
+            return Ok(());
+        };
+        self.has_synchronised = true;
+        if core::mem::replace(&mut self.is_synchronised, true) {
+            return Ok(());
+        }
+
+        // The members that can have confirmed the root.
+        let node = net.node(BotRef(bot));
+        let mut confirmers = node.roster().members.len().saturating_sub(1);
+        for (&peer, offer) in &self.offers {
+            let missing = offer.missing(net, bot, peer);
+            let has_timed_out =
+                |session: Transfer| session.has_timed_out(net.local_time(bot), SILENCE_TIMEOUT);
+            if missing.is_empty()
+                || !subjects.is_honest(net, peer)
+                || offer.session.is_some_and(has_timed_out)
+            {
+                continue;
+            }
+
+            if missing.iter().any(|date| *date <= self.as_of) {
+                confirmers = confirmers.saturating_sub(1);
+            }
+            if confirmers < confirmations as usize || !offer.has_precedence(net, bot, peer) {
+                let missing = missing.len();
+                let peer = subjects.name(peer);
+                let message = format!("is synchronised without {missing} entries of {peer}");
+                return Invariant::TruthfulReports.violated(bot, message);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Offer {
+    /// Returns the dates of the offered entries that `bot` lacks, although `peer` is still its
+    /// neighbour and still has them.
+    fn missing(&self, net: &Network, bot: usize, peer: usize) -> Vec<EntryVersion> {
+        let (Some((status, link)), Some(offerer)) = (self.status, net.hosts[peer].node()) else {
+            return Vec::new();
+        };
+        let node = net.node(BotRef(bot));
+        if node.member_link(&net.id(BotRef(peer))) != Some(link) {
+            return Vec::new();
+        }
+
+        let wall = net.clocks(bot).wall;
+        self.entries
+            .iter()
+            .filter(|entry| offerer.data().contains(entry) && node.data().would_keep(wall, entry))
+            .map(|entry| offerer.data().date_of(entry))
+            .filter(|date| *date <= status.as_of)
+            .collect()
+    }
+
+    /// Returns `true` if `bot` leaves the session to `peer`, which has fewer entries.
+    fn has_precedence(&self, net: &Network, bot: usize, peer: usize) -> bool {
+        let entries = net.node(BotRef(bot)).data().len() as u64;
+        let local = (entries, net.id(BotRef(bot)));
+        let has_fewer =
+            |(status, _): (RootSummary, _)| (status.entries, net.id(BotRef(peer))) < local;
+        self.is_catching_up && self.status.is_some_and(has_fewer)
+    }
+}
+
+/// Returns the entries of `holder` that `bot` lacks and would accept. There are none if either is
+/// down.
+fn entries_lacked_by(net: &Network, bot: usize, holder: usize) -> Vec<SignedEntry> {
+    let (Some(node), Some(holder)) = (net.hosts[bot].node(), net.hosts[holder].node()) else {
+        return Vec::new();
+    };
+    let wall = net.clocks(bot).wall;
+    let entries = holder.data().entries();
+    let lacked = entries.filter(|entry| node.data().would_keep(wall, entry));
+    lacked.cloned().collect()
+}
+
+fn leaves_nothing_behind(response: &Response) -> bool {
+    match response {
+        Response::Leave(receipt) => !receipt.message.contains("left behind"),
+        Response::ReplicateData(unconfirmed) => unconfirmed.is_empty(),
+        _ => false,
+    }
+}
+
+/// Checks that one of the other members of `bot`, if there is any, has `entries`.
+fn check_replicated(
+    net: &Network,
+    subjects: &Subjects,
+    bot: usize,
+    entries: &[SignedEntry],
+) -> Verdict {
+    let node = net.node(BotRef(bot));
+    let members = node.roster().members;
+    let others = members.iter().filter_map(|(id, _)| net.index_of(id));
+    let mut others = others.filter(|other| *other != bot).peekable();
+
+    // An entry that the bot has overwritten meanwhile need not arrive.
+    let has_all = |other: usize| {
+        let is_lacked = |entry: &SignedEntry| {
+            node.data().contains(entry)
+                && net.hosts[other]
+                    .node()
+                    .is_none_or(|other| other.data().would_keep(net.clocks(bot).wall, entry))
+        };
+        !subjects.is_honest(net, other) || !entries.iter().any(is_lacked)
+    };
+    if others.peek().is_none() || others.any(has_all) {
+        return Ok(());
+    }
+    let message = "leaves data behind without saying so";
+    Invariant::TruthfulReports.violated(bot, message)
+}
