@@ -8,11 +8,11 @@ use interbot::prelude::*;
 use interbot::sim::Sim;
 
 use super::SECOND;
-use super::schedule::Operation;
+use super::schedule::{Files, Operation};
 
 pub(super) const ECHO: Command<Serial, Serial> = Command::new("echo");
 
-/// Identifies an operation, and makes its value distinct. Those of a script are below 30.
+/// Identifies an operation, and makes its value distinct. Those of a script are below 31.
 pub(super) type Serial = u32;
 
 /// What all bots have seen. It survives their crashes.
@@ -56,6 +56,7 @@ impl Gauge {
 impl Application {
     pub(super) fn install(sim: &Sim) -> Self {
         let application = Self::default();
+        sim.on_start(await_readiness);
         application.on_start(sim, Self::serve_calls);
         application.on_start(sim, Self::read_messages);
         application.on_start(sim, Self::read_posts);
@@ -131,6 +132,7 @@ impl Application {
                 facts.put(&key.to_string(), &text(0)).ttl(ttl).await
             }
             Operation::PutOwn { key } => bot.per_author("own").put(&key.to_string(), &serial).await,
+            Operation::PutFiles(files) => put_files(bot, files, serial).await,
             Operation::Delete { key } => facts.delete(&key.to_string()).await.map(drop),
             Operation::Append => quotes.append(&serial).await.map(drop),
             Operation::RemoveRecord => match quotes.random().await? {
@@ -276,6 +278,24 @@ impl Application {
         }
         Ok(())
     }
+}
+
+/// Lets the simulator see the instant at which `bot` becomes ready.
+async fn await_readiness(bot: Bot) -> Result<(), Error> {
+    // This fails while the bot is neither a member nor an applicant.
+    while bot.ready().await.is_err() {
+        bot.sleep(20 * SECOND).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn put_files(bot: &Bot, files: Files, serial: Serial) -> Result<(), Error> {
+    let map = bot.map::<String>("files");
+    for key in 0..files.count {
+        let value = format!("{serial} {key} {}", "x".repeat(files.bytes_each));
+        map.put(&key.to_string(), &value).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn read_facts(bot: &Bot) -> Result<BTreeMap<String, String>, Error> {

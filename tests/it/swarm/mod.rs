@@ -20,6 +20,7 @@ use std::env;
 use std::time::{Duration, Instant};
 
 use interbot::sim::{Sim, SimFailure};
+use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 
 use self::application::Application;
@@ -61,8 +62,8 @@ fn run(schedule: &Schedule) -> Result<Checked, SimFailure> {
     })
 }
 
-/// Runs the schedule of `seed`. If it fails, shrinks it and panics with the report.
-fn run_seed(seed: u64) -> Checked {
+/// Runs the schedule that `seed` draws. If it fails, shrinks it and panics with the report.
+fn run_seed(seed: u64, schedules: impl Strategy<Value = Schedule>) -> Checked {
     let config = Config {
         cases: 1,
         rng_seed: RngSeed::Fixed(seed),
@@ -71,7 +72,7 @@ fn run_seed(seed: u64) -> Checked {
         ..Config::default()
     };
     let checked = Cell::new(Checked::InvariantsOnly);
-    let result = TestRunner::new(config).run(&schedule::any(), |schedule| {
+    let result = TestRunner::new(config).run(&schedules, |schedule| {
         checked.set(run(&schedule)?);
         Ok(())
     });
@@ -101,11 +102,11 @@ fn variable<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str) -> Option<T>
 
 #[test]
 fn guarantees_hold_for_a_few_seeds() {
-    let complete = (0..24).filter(|seed| run_seed(*seed) == Checked::Completely);
+    let complete = (0..24).filter(|seed| run_seed(*seed, schedule::light()) == Checked::Completely);
     assert!(complete.count() >= 20, "too many schedules end early");
 }
 
-/// Runs the seeds from `SWARM_SEED` on, for `SWARM_SECONDS`.
+/// Runs the seeds from `SWARM_SEED` on, for `SWARM_SECONDS`. The odd ones have bulk data.
 #[test]
 #[ignore = "takes ten minutes; run by .ci/long"]
 fn guarantees_hold_for_many_seeds() {
@@ -115,7 +116,11 @@ fn guarantees_hold_for_many_seeds() {
     let mut seed = first;
     let mut incomplete = 0;
     while Instant::now() < deadline {
-        incomplete += u64::from(run_seed(seed) == Checked::InvariantsOnly);
+        let checked = match seed % 2 {
+            0 => run_seed(seed, schedule::light()),
+            _ => run_seed(seed, schedule::heavy()),
+        };
+        incomplete += u64::from(checked == Checked::InvariantsOnly);
         seed += 1;
     }
     println!(

@@ -2,12 +2,15 @@
 
 use std::fmt::Debug;
 use std::mem::discriminant;
+use std::time::Duration;
 
 use interbot::api::{InvitedRole, MemberRole};
-use interbot::sim::{Fault, FaultPoint, Script, ScriptAction, strategies};
+use interbot::sim::{Fault, FaultPoint, Script, ScriptAction, ScriptStep, strategies};
 use proptest::prelude::{Just, Strategy, prop_oneof};
 use proptest::sample::{Index, select};
 use serde::{Deserialize, Serialize};
+
+use super::MINUTE;
 
 const MAX_BOTS: u8 = 14;
 
@@ -20,7 +23,10 @@ pub(super) struct Schedule {
     /// `true` if the script starts while the invited bots are still applying.
     pub(super) starts_during_vote: bool,
     pub(super) topology: Topology,
-    pub(super) has_slow_lines: bool,
+    /// The bandwidth of each connection, or `None` if it is unlimited.
+    pub(super) bytes_per_second: Option<u32>,
+    /// What the first founder writes before it invites anybody.
+    pub(super) files: Option<Files>,
     pub(super) recovery: Recovery,
     pub(super) script: Script<Operation>,
 }
@@ -32,6 +38,13 @@ pub(super) enum Topology {
     OneListener,
     /// The first founder is the parent of all others.
     Parent,
+}
+
+/// Large values, which take minutes on a slow line.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Files {
+    pub(super) count: usize,
+    pub(super) bytes_each: usize,
 }
 
 /// When the owners recover the community, with open invitations.
@@ -59,6 +72,7 @@ pub(super) enum Operation {
     PutOwn {
         key: u8,
     },
+    PutFiles(Files),
     Delete {
         key: u8,
     },
@@ -149,6 +163,18 @@ impl Schedule {
         hours.sum::<u32>() >= 6 * 24
     }
 
+    /// Returns the time within which an invited bot must be ready.
+    pub(super) fn join_time(&self) -> Duration {
+        let puts_files =
+            |step: &ScriptStep<_>| matches!(step.action, ScriptAction::Run(Operation::PutFiles(_)));
+        if self.files.is_some() || self.script.steps.iter().any(puts_files) {
+            // `ready` waits for a download for up to ten minutes.
+            12 * MINUTE
+        } else {
+            2 * MINUTE
+        }
+    }
+
     /// Makes the independently drawn parts fit together.
     fn normalise(mut self) -> Self {
         if self.has_fixed_members {
@@ -193,7 +219,8 @@ fn is_loss(fault: Fault) -> bool {
     )
 }
 
-pub(super) fn any() -> impl Strategy<Value = Schedule> {
+/// Draws a schedule with at most a few large values.
+pub(super) fn light() -> impl Strategy<Value = Schedule> {
     use InvitedRole::{Learner, Reader, Voter};
 
     // Large communities are rare, because their cost grows quadratically.
@@ -209,7 +236,8 @@ pub(super) fn any() -> impl Strategy<Value = Schedule> {
         1 => Just(Recovery::AfterScript),
         1 => Just(Recovery::BeforeScript),
     ];
-    let flags = [0.15, 0.4, 0.2].map(proptest::bool::weighted);
+    let flags = [0.15, 0.4].map(proptest::bool::weighted);
+    let line = proptest::option::weighted(0.2, slow_line());
 
     // A sample of each decides which kinds the script has.
     let samples = (sample(operation()), sample(strategies::any_fault())).no_shrink();
@@ -222,21 +250,89 @@ pub(super) fn any() -> impl Strategy<Value = Schedule> {
         )
     });
 
-    let parts = (recovery, topology, flags, script, invited, founders);
-    parts.prop_map(|(recovery, topology, flags, script, invited, founders)| {
-        let [has_fixed_members, starts_during_vote, has_slow_lines] = flags;
-        let schedule = Schedule {
-            founders,
-            has_fixed_members,
-            invited,
-            starts_during_vote,
-            topology,
-            has_slow_lines,
-            recovery,
-            script,
-        };
+    let parts = (recovery, topology, (flags, line), script, invited, founders);
+    parts.prop_map(
+        |(recovery, topology, settings, script, invited, founders)| {
+            let ([has_fixed_members, starts_during_vote], bytes_per_second) = settings;
+            let schedule = Schedule {
+                founders,
+                has_fixed_members,
+                invited,
+                starts_during_vote,
+                topology,
+                bytes_per_second,
+                files: None,
+                recovery,
+                script,
+            };
+            schedule.normalise()
+        },
+    )
+}
+
+/// Draws a schedule in which bots download megabytes over slow lines, which also stall.
+pub(super) fn heavy() -> impl Strategy<Value = Schedule> {
+    let stall = (0..20_000_u16, 0..MAX_BOTS, 1_000..8_000_u16)
+        .prop_map(|(after_ms, bot, ms)| fault_step(after_ms, bot, Fault::Pause { ms }));
+    let stalls = proptest::collection::vec(stall, 0..=3);
+    let files_before_joins = proptest::option::of(files());
+
+    let parts = (light(), slow_line(), files_before_joins, absence(), stalls);
+    parts.prop_map(|(mut schedule, line, files, absence, stalls)| {
+        schedule.bytes_per_second = Some(line);
+        schedule.files = files;
+
+        // The other operations and faults then meet the downloads.
+        let steps = absence.into_iter().chain(stalls);
+        schedule.script.steps.splice(..0, steps);
         schedule.normalise()
     })
+}
+
+fn slow_line() -> impl Strategy<Value = u32> {
+    8_000..=100_000_u32
+}
+
+fn files() -> impl Strategy<Value = Files> {
+    (500_000..=3_000_000_usize, 2_000..=65_000_usize).prop_map(|(total, bytes_each)| Files {
+        count: total / bytes_each,
+        bytes_each,
+    })
+}
+
+/// Draws the steps in which up to two bots miss some files, and then return or are restored.
+fn absence() -> impl Strategy<Value = Vec<ScriptStep<Operation>>> {
+    let faults = [
+        (Fault::Stop, Fault::Restart),
+        (Fault::Partition, Fault::Heal),
+        (Fault::BackUp, Fault::RestoreBackup),
+    ];
+    let absentees = proptest::collection::vec((0..MAX_BOTS, select(faults.to_vec())), 0..=2);
+
+    let parts = (absentees, 0..MAX_BOTS, files(), 0..60_000_u16);
+    parts.prop_map(|(absentees, author, files, mut absence_ms)| {
+        let mut steps = Vec::new();
+        for &(bot, (departure, _)) in &absentees {
+            steps.push(fault_step(0, bot, departure));
+        }
+        steps.push(ScriptStep {
+            after_ms: 0,
+            bot: author,
+            action: ScriptAction::Run(Operation::PutFiles(files)),
+        });
+        for &(bot, (_, arrival)) in &absentees {
+            steps.push(fault_step(std::mem::take(&mut absence_ms), bot, arrival));
+        }
+        steps
+    })
+}
+
+const fn fault_step(after_ms: u16, bot: u8, fault: Fault) -> ScriptStep<Operation> {
+    ScriptStep {
+        after_ms,
+        bot,
+        action: ScriptAction::Fault(fault),
+    }
 }
 
 fn sample<T: Debug>(strategy: impl Strategy<Value = T>) -> impl Strategy<Value = Vec<T>> {
