@@ -12,6 +12,7 @@ use core::time::Duration;
 use super::adversary::{Actor, Adversary, AdversaryConfig, Attack};
 use super::contract::NodeContract;
 use super::host::RestartOutcome;
+use super::invariants::Subject;
 use super::network::{BotRef, Network};
 use super::observation::SimObservation;
 use crate::api::{self, Error, ErrorKind, Method, NamedBot, Request, RequestId, Response, Rules};
@@ -272,11 +273,20 @@ impl Network {
         let items = host.disk.values().cloned();
         let name = options.name.clone();
         let rate = options.limits.link_message_rate;
+        let invitation = match &options.start {
+            Start::Join { invitation, .. } => Some((invitation.inviter(), invitation.checkpoint())),
+            _ => None,
+        };
         let node = Node::open(options, &host.identity, seed, now, items)?;
 
+        let subject = Subject {
+            name,
+            community: node.community(),
+            invitation,
+        };
         self.checker
             .borrow_mut()
-            .on_start(self, bot.0, name, node.community(), rate);
+            .on_start(self, bot.0, subject, rate);
         self.hosts[bot.0].cold.contract = contract;
         Ok(node)
     }

@@ -47,14 +47,21 @@ fn needs_upgrade(net: &Network, bot: usize) -> bool {
     node.is_outdated() || node.join_state() == Some(JoinState::UpgradeRequired)
 }
 
-/// Returns `true` if `bot` takes no part until its owner acts, even if the others list it as a
-/// member. It needs a new invitation, or the confirmation of a ledger (M-54).
-fn waits_for_owner(net: &Network, bot: usize) -> bool {
+/// Returns `true` if `bot` takes no part until its owner acts, although the ledger of `newest`
+/// lists it. It needs a new invitation, or the confirmation of a ledger (M-54).
+fn waits_for_owner(net: &Network, bot: usize, newest: usize) -> bool {
     let node = net.node(BotRef(bot));
-    match node.join_state() {
-        None | Some(JoinState::Member) => !node.roster().is_member,
+    let has_given_up = match node.join_state() {
+        None | Some(JoinState::Member) => !node.is_member(),
         Some(state) => state.is_failure() || state == JoinState::ConfirmationRequired,
-    }
+    };
+
+    let checker = net.checker.borrow();
+    let has_cause = |ledger| {
+        let model = &checker.ledger;
+        model.may_need_invitation(net, &checker.subjects, ledger, bot)
+    };
+    has_given_up && net.node(BotRef(newest)).ledger().is_some_and(has_cause)
 }
 
 /// Returns `true` if `bot` cannot find the other `members`, because it knows only the address of
@@ -88,15 +95,22 @@ impl Group {
         };
         let mut reports: Vec<Report> = bots.into_iter().filter_map(report).collect();
 
-        if let Some(newest) = newest(&reports) {
-            let members = net.node(BotRef(newest.bot)).roster().members;
+        if let Some(newest) = newest(&reports).map(|report| report.bot) {
+            let members = net.node(BotRef(newest)).roster().members;
             let members: Vec<BotId> = members.into_iter().map(|(id, _)| id).collect();
             reports.retain(|report| {
                 members.contains(&net.id(BotRef(report.bot)))
                     && !is_stranded(net, report.bot, &members)
+                    && !waits_for_owner(net, report.bot, newest)
+            });
+        } else {
+            // There is a fixed member list, or no applicant has downloaded the ledger yet.
+            let is_applying = |state: JoinState| !state.is_failure();
+            reports.retain(|report| {
+                let node = net.node(BotRef(report.bot));
+                node.is_member() || node.join_state().is_some_and(is_applying)
             });
         }
-        reports.retain(|report| !waits_for_owner(net, report.bot));
         Self(reports)
     }
 

@@ -16,7 +16,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
 use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::link::LinkKind;
-use crate::protocol::membership::{Change, Decision, MembershipEvent, Proof, StatusCause};
+use crate::protocol::membership::{Change, Decision, Ledger, MembershipEvent, Proof, StatusCause};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::Instant;
@@ -31,6 +31,8 @@ pub(super) struct LedgerModel {
     forked: BTreeSet<CommunityId>,
     /// The bots that have lost stored state since they last settled.
     amnesiac: BTreeSet<usize>,
+    /// The bots that have ever lost stored state, or their membership.
+    interrupted: BTreeSet<usize>,
     /// The bots that may have contradicted themselves, because they have lost a block or it was
     /// decided while they were amnesiac, with the height of that block.
     excused: BTreeSet<(usize, u64)>,
@@ -59,6 +61,39 @@ impl LedgerModel {
 
     pub(super) fn is_forked(&self, community: &CommunityId) -> bool {
         self.forked.contains(community)
+    }
+
+    /// Returns `true` if something has happened after which `bot` may need a new invitation, even
+    /// though `ledger` lists it. The cause must lie at that bot or its inviter, or be a recovery.
+    pub(super) fn may_need_invitation(
+        &self,
+        net: &Network,
+        subjects: &Subjects,
+        ledger: &Ledger,
+        bot: usize,
+    ) -> bool {
+        let subject = &subjects.bots[&bot];
+        if self.interrupted.contains(&bot) || self.recovered.contains(&subject.community) {
+            return true;
+        }
+        let Some((inviter, checkpoint)) = subject.invitation else {
+            return false;
+        };
+
+        // The inviter is Byzantine, or has lost its state, its membership or its vote.
+        let is_interrupted = subjects
+            .honest(net, &inviter)
+            .is_none_or(|inviter| self.interrupted.contains(&inviter));
+        let is_voter = |ledger: &Ledger| ledger.state().voters().contains(&inviter);
+        let was_voter = ledger
+            .prefix(checkpoint.height)
+            .is_some_and(|it| is_voter(&it));
+
+        // An owner can propose a key whose own application has been refused.
+        let is_proposed_directly = self.proposed.iter().any(|(_, change)| {
+            matches!(change, ProposedChange::Admit { bot: key, .. } if *key == net.id(BotRef(bot)))
+        });
+        is_interrupted || (was_voter && !is_voter(ledger)) || is_proposed_directly
     }
 
     /// Updates the model with an observation of `bot`, and checks the invariants of the ledger.
@@ -104,6 +139,7 @@ impl LedgerModel {
             }
             SimObservation::StorageLost => {
                 self.amnesiac.insert(bot);
+                self.interrupted.insert(bot);
                 for ((_, height), (_, holders)) in &mut self.blocks {
                     if holders.remove(&bot) {
                         self.excused.insert((bot, *height));
@@ -183,6 +219,7 @@ impl LedgerModel {
                 cause,
             } => {
                 self.removals.insert((bot, *member), net.now());
+                self.interrupted.extend(net.index_of(member));
                 // A proof is about a proposal. The other causes, such as leaving, have none.
                 if let StatusCause::Decision(number) = cause {
                     let is_recovered = self.recovered.contains(&subjects.bots[&bot].community);

@@ -22,6 +22,7 @@ use crate::time::Now;
 const SECOND: Duration = Duration::from_secs(1);
 const ANN: usize = 0;
 const BOB: usize = 1;
+const CAT: usize = 2;
 
 /// Runs `test` on three voters, and asserts that it violates `invariant` with `message`.
 #[track_caller]
@@ -551,6 +552,33 @@ fn member_that_needs_a_new_invitation_is_awaited_only_once_it_has_one() {
         failure.cause.contains("cat lacks the latest block"),
         "{failure}"
     );
+}
+
+#[test]
+fn member_that_gives_up_is_excused_only_by_a_mishap_at_itself_or_its_inviter() {
+    for (victim, expected) in [(ANN, None), (CAT, None), (BOB, Some(LedgerProgress))] {
+        let result = Sim::try_run(1, async |sim| {
+            let ann = sim.create("ann").await;
+            for name in ["bob", "cat"] {
+                let bot = sim.join(name, ann.invite().await.unwrap()).await;
+                bot.ready().await.unwrap();
+            }
+            sim.settle().await;
+
+            // Ann and Cat lose their disks without the checker's knowledge, and Cat gives up.
+            sim.partition([&sim.bot("bob")], []);
+            for bot in [ANN, CAT] {
+                sim.crash(&sim.bots()[bot]);
+                sim.with_network(|net| net.hosts[bot].cold.disk.clear());
+                sim.restart(&sim.bots()[bot]).await;
+            }
+            plant(&sim, victim, SimObservation::StorageLost);
+            sim.bot("cat").ready().await.unwrap_err();
+            sim.heal_and_settle().await;
+        });
+        let found = result.err().map(|it| it.violation.unwrap().invariant);
+        assert_eq!(found, expected, "{victim}");
+    }
 }
 
 #[test]

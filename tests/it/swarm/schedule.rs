@@ -143,7 +143,16 @@ impl Schedule {
         })
     }
 
-    pub(super) fn may_lose_voter(&self) -> bool {
+    /// Returns `true` if `bot` may need a new invitation after the script.
+    pub(super) fn may_end_outside(&self, bot: usize) -> bool {
+        // "An application to join can fail if the inviter loses its vote or its state." If another
+        // voter departs instead of voting, it takes the whole voting period (M-18).
+        let is_interrupted = self.may_lose_voter() || self.may_last_a_week();
+        let may_fail = self.loses_state(0) || (self.starts_during_vote && is_interrupted);
+        self.may_exclude(bot) || self.loses_state(bot) || (bot >= self.founders && may_fail)
+    }
+
+    fn may_lose_voter(&self) -> bool {
         use Operation::{Leave, Remove, Resign, SetRole};
         self.script.steps.iter().any(|step| {
             matches!(
@@ -383,4 +392,26 @@ fn operation() -> impl Strategy<Value = Operation> {
             Leave,
         ])
     })
+}
+
+#[test]
+fn lost_disk_excuses_only_its_own_bot_and_those_that_it_has_invited() {
+    for (victim, excused) in [(0, vec![0, 2, 3]), (1, vec![1]), (2, vec![2])] {
+        let schedule = Schedule {
+            founders: 2,
+            has_fixed_members: false,
+            invited: vec![InvitedRole::Learner; 2],
+            starts_during_vote: true,
+            topology: Topology::Mesh,
+            bytes_per_second: None,
+            files: None,
+            recovery: Recovery::Never,
+            script: Script {
+                seed: 0,
+                steps: vec![fault_step(0, victim, Fault::LoseDisk)],
+            },
+        };
+        let found = Vec::from_iter((0..4).filter(|bot| schedule.may_end_outside(*bot)));
+        assert_eq!(found, excused);
+    }
 }
