@@ -10,7 +10,7 @@ from typing import Any
 from interbot import Error
 
 from .bot import Bot, Environment
-from .history import Record, wait_until
+from .history import OBSERVATION_INTERVAL, Record, wait_until
 
 MIN_VOTERS, MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 4, 6, 8, 20
 # The status that a member with each role ends up with.
@@ -18,7 +18,7 @@ ROLES = ["voter", "learner", "reader"]
 # A removal with this cutoff voids no entry.
 NO_CUTOFF = 2**53 - 1
 # In seconds.
-OBSERVATION_INTERVAL, DECISION_TIMEOUT, SETUP_TIMEOUT = 2, 60, 300
+DECISION_TIMEOUT, SETUP_TIMEOUT = 60, 300
 
 
 class SetupError(Exception):

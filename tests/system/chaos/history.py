@@ -11,6 +11,8 @@ from typing import Any
 
 Record = dict[str, Any]
 PADDING = "x"
+# The seconds between two looks at a bot's state.
+OBSERVATION_INTERVAL = 2
 
 
 class History:

@@ -373,10 +373,11 @@ PLANTED = [
         )
     ),
     ("no_false_warning", restored("a", since=59) | added(warning("misbehaviour", 70))),
-    ("no_false_warning", restored("a", since=59) | equivocation(70, 4)),
-    ("no_false_warning", restored("b", since=59) | equivocation(50, 4)),
-    ("no_false_warning", restored("b", since=59) | equivocation(70, 4) | equivocation(80, 5)),
-    ("no_false_warning", restored("b", since=299, time=300) | equivocation(310, 4)),
+    ("no_false_warning", restored("a", since=59) | equivocation(70, 2)),
+    ("no_false_warning", restored("b", since=59) | equivocation(50, 2)),
+    ("no_false_warning", restored("b", since=59) | equivocation(70, 1) | equivocation(80, 2)),
+    ("no_false_warning", restored("b", since=59) | equivocation(70, 3)),
+    ("no_false_warning", restored("b", since=299, time=300) | equivocation(310, 2)),
     ("no_false_warning", added(warning("clock_skew", 600)) | clock(30, 50, 70)),
     *(
         ("fault_is_reported", added(fault(kind, 300, 320, "a")))
@@ -456,7 +457,7 @@ ALLOWED = {
     ),
     "removal does not pass": added(event("expel", 50, "r", is_committed=False)),
     "sponsor forgets its invitation": JOIN | restored("a", since=50),
-    "restored voter equivocates at one height": restored("b", since=59) | equivocation(70, 4),
+    "restored voter equivocates at one height": restored("b", since=59) | equivocation(70, 2),
     "copy warns": added(
         fault("copied_key", 300, 320, "a"), warning("duplicate_identity", 305, "a-copy1")
     ),
