@@ -867,6 +867,10 @@ fn sole_voter_that_loses_its_disk_and_decides_again_is_no_violation() {
         let rename = ProposedChange::rename("ann", "anne");
         sim.bot("ann").propose(rename, "").await.unwrap();
         sim.heal_and_settle().await;
+
+        let first_block =
+            |bot| sim.with_network(|net| net.node(BotRef(bot)).ledger()?.checkpoint_at(1));
+        assert_ne!(first_block(ANN).unwrap(), first_block(BOB).unwrap());
     });
 }
 

@@ -143,6 +143,12 @@ fn stop_keeps_the_links_until_the_writes_are_durable() {
     hosts.send(ANN, api::Stop::new());
     hosts.run(4 * SECOND);
     assert_eq!(hosts.status(BOB).links, 1);
+
+    // This is still before the time limit of five seconds.
+    hosts.net.set_disk_stalled(at(ANN), false);
+    hosts.run(SECOND / 2);
+    assert_eq!(hosts.status(BOB).links, 0);
+    assert!(hosts.ok(BOB, get("tea")).is_some());
 }
 
 #[test]

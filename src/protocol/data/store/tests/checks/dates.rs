@@ -228,6 +228,8 @@ fn future_value_of_another_author_does_not_block_a_per_author_write() {
     let mut store = store(1);
     receive(&mut store, 2, DAY, NOTES, "a", some_inline("x"));
     put(&mut store, T0, NOTES, "a", "y");
+    let own = store.get(T0, NOTES, Some(&id(1)), "a");
+    assert_eq!(text(own).as_deref(), Some("y"));
 }
 
 #[test]
