@@ -25,12 +25,29 @@ fn chain_passes_through_both_versions() {
 
 #[test]
 fn node_does_not_link_with_its_echo() {
-    let mut node = Host::following([url(1), url(1) + "/v2"]);
-    node.is_plaintext = true;
-    let mut net = Network::new(vec![node, Host::stranger(Role::Echo(0))], 0);
-    net.start_all();
-    // The network checks the key of every new link.
-    net.run_secs(60);
+    let [node, echo, nobody] = [0, 1, 2];
+    for (sources, dialled_by_echo) in [
+        (vec![], node),
+        (vec![url(echo)], nobody),
+        (vec![url(echo) + "/v2"], nobody),
+    ] {
+        let mut hosts = vec![
+            Host::following(sources.clone()),
+            Host::stranger(Role::Echo(dialled_by_echo)),
+        ];
+        hosts[node].is_plaintext = true;
+        let mut net = Network::new(hosts, 0);
+        net.start_all();
+
+        // The network checks the key of every new link. The reason shows that the echo arrived.
+        net.run_secs(60);
+        let rejected = DisconnectReason::Rejected(RejectReason::OwnNode);
+        assert!(
+            net.disconnects.contains(&rejected),
+            "{sources:?}: {:?}",
+            net.disconnects
+        );
+    }
 }
 
 #[test]

@@ -114,6 +114,8 @@ pub(super) struct Network {
     pub(super) events: Vec<(usize, FollowerEvent)>,
     /// The requests that any host has received.
     pub(super) requests: Vec<Query>,
+    /// Why the honest hosts have closed or lost their links.
+    pub(super) disconnects: Vec<DisconnectReason>,
     /// The running hosts, except those that echo.
     processes: BTreeMap<usize, Process>,
 }
@@ -127,6 +129,7 @@ impl Network {
             crash_detection: CrashDetection::Immediate,
             events: Vec::new(),
             requests: Vec::new(),
+            disconnects: Vec::new(),
             processes: BTreeMap::new(),
         }
     }
@@ -320,6 +323,9 @@ impl Network {
                     if host.peer_file.is_some() {
                         node.request_peers(now, link);
                     }
+                }
+                if let Ws2pEvent::Disconnected { reason, .. } = event {
+                    self.disconnects.push(reason);
                 }
                 follower.handle_event(now, node, event);
             }
