@@ -7,6 +7,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::mem::replace;
 use core::time::Duration;
 
 use super::{Invariant, Subjects, Verdict};
@@ -27,6 +28,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A bot waits no longer than this for one neighbour's data, or to become ready.
 const MAX_WAIT: Duration = Duration::from_secs(600);
+const FRAGMENT_LEN: usize = 16_128;
 
 /// The course of a transfer, on the receiver's clock.
 #[derive(Clone, Copy)]
@@ -65,6 +67,8 @@ struct Offer {
     status: Option<(RootSummary, LinkId)>,
     /// The bot's latest comparison of the whole trees.
     session: Option<Transfer>,
+    /// The number of comparisons and blobs that the bot has requested, and has not received.
+    unanswered: usize,
     /// `true` if the neighbour has started a session itself, or announced that it would.
     is_catching_up: bool,
 }
@@ -72,6 +76,8 @@ struct Offer {
 /// One run of a bot.
 #[derive(Default)]
 struct Run {
+    /// The true time of the start.
+    started_at: Instant,
     /// By the index of the neighbour.
     offers: BTreeMap<usize, Offer>,
     /// The wait for the data since the start or the admission. `None` if the bot is no member.
@@ -89,11 +95,14 @@ struct Run {
 #[derive(Default)]
 pub(super) struct ReportModel {
     runs: BTreeMap<usize, Run>,
+    /// When each bot was last seen to act as a member.
+    active_at: BTreeMap<usize, Instant>,
 }
 
 impl ReportModel {
     pub(super) fn on_start(&mut self, net: &Network, bot: usize) {
         let run = Run {
+            started_at: net.now(),
             start_up: Some(Transfer::new(net.local_time(bot))),
             ..Run::default()
         };
@@ -114,13 +123,12 @@ impl ReportModel {
 
         // An admission counts like a start.
         if node.is_member() {
+            self.active_at.insert(bot, net.now());
             run.start_up.get_or_insert(Transfer::new(now));
         } else {
-            *run = Run {
-                offers: core::mem::take(&mut run.offers),
-                departures: core::mem::take(&mut run.departures),
-                ..Run::default()
-            };
+            run.start_up = None;
+            run.has_linked = false;
+            run.has_synchronised = false;
         }
 
         match seen {
@@ -129,7 +137,7 @@ impl ReportModel {
                 kind: LinkKind::Member,
                 ..
             }) => {
-                if !core::mem::replace(&mut run.has_linked, true) {
+                if !replace(&mut run.has_linked, true) {
                     run.on_progress(now);
                 }
                 self.on_link_up(net, bot, peer);
@@ -144,7 +152,12 @@ impl ReportModel {
             }
             SimObservation::Protocol(Event::Data(event)) => {
                 if let DataEvent::State(state) = **event {
-                    return run.on_state(net, subjects, bot, state);
+                    let is_synchronised = matches!(state, SyncState::Synchronised { .. });
+                    run.has_synchronised |= is_synchronised;
+                    let was_synchronised = replace(&mut run.is_synchronised, is_synchronised);
+                    if !was_synchronised && let SyncState::Synchronised { confirmations } = state {
+                        return self.check_synchronised(net, subjects, bot, confirmations);
+                    }
                 }
             }
             SimObservation::Response(_, Ok(Response::Ready(()))) => {
@@ -171,6 +184,46 @@ impl ReportModel {
                 }
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks a report that `confirmations` members have confirmed the root of `bot`.
+    fn check_synchronised(
+        &self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        confirmations: u32,
+    ) -> Verdict {
+        let run = &self.runs[&bot];
+        let can_have_confirmed = |other: &usize| {
+            let was_active = self.active_at.get(other) >= Some(&run.started_at);
+            *other != bot && (was_active || !subjects.is_honest(net, *other))
+        };
+        let mut confirmers = (0..net.hosts.len()).filter(can_have_confirmed).count();
+
+        for (&peer, offer) in &run.offers {
+            let missing = offer.missing(net, bot, peer);
+            if missing.is_empty() || !subjects.is_honest(net, peer) {
+                continue;
+            }
+            if !offer.has_timed_out(net.local_time(bot)) && !offer.is_left_to_peer(net, bot, peer) {
+                let count = missing.len();
+                let peer = subjects.name(peer);
+                let message = format!("is synchronised without {count} entries of {peer}");
+                return Invariant::TruthfulReports.violated(bot, message);
+            }
+
+            // The bot need not wait for this neighbour, but their roots differ.
+            if missing.iter().any(|date| *date <= run.as_of) {
+                confirmers = confirmers.saturating_sub(1);
+            }
+        }
+
+        if confirmers < confirmations as usize {
+            let message = "counts more confirmations than there are members with its data";
+            return Invariant::TruthfulReports.violated(bot, message);
         }
         Ok(())
     }
@@ -204,7 +257,9 @@ impl Run {
         direction: Direction,
         message: &DataMessage,
     ) {
-        use DataMessage::{Backlog, Blobs, RootQuery, Status, SyncRequest, SyncResponse};
+        use DataMessage::{
+            Backlog, BlobRequest, Blobs, RootQuery, Status, SyncRequest, SyncResponse,
+        };
         let now = net.local_time(bot);
         let offer = self.offers.entry(peer).or_default();
 
@@ -214,66 +269,30 @@ impl Run {
                 offer.is_catching_up |= !summary.is_synchronised;
             }
             (Direction::Inbound, SyncRequest(_)) => offer.is_catching_up = true,
-            (Direction::Inbound, SyncResponse(_) | Blobs(_)) => {
-                if let Some(session) = &mut offer.session {
-                    session.on_progress(now);
-                }
+            (Direction::Inbound, SyncResponse(_)) => {
+                offer.on_answer(now, 1);
                 self.on_progress(now);
             }
+            (Direction::Inbound, Blobs(fragments)) => {
+                // Only the last fragment of a blob is shorter.
+                let last = fragments.iter().filter(|it| it.bytes.len() < FRAGMENT_LEN);
+                offer.on_answer(now, last.count());
+                self.on_progress(now);
+            }
+            (Direction::Outbound, BlobRequest(hashes)) => offer.on_request(now, hashes.len()),
             (Direction::Outbound, RootQuery(query)) if query.requester == net.id(BotRef(bot)) => {
                 self.as_of = query.as_of;
             }
-            (Direction::Outbound, SyncRequest(request))
-                if request_kind(request) == Ok(RequestKind::CompareTree) =>
-            {
-                offer.entries = entries_lacked_by(net, bot, peer);
-                offer.session = Some(Transfer::new(now));
+            (Direction::Outbound, SyncRequest(request)) => {
+                let kind = request_kind(request);
+                if kind == Ok(RequestKind::CompareTree) {
+                    offer.entries = entries_lacked_by(net, bot, peer);
+                    offer.session = Some(Transfer::new(now));
+                }
+                offer.on_request(now, usize::from(kind != Ok(RequestKind::Upload)));
             }
             _ => {}
         }
-    }
-
-    fn on_state(
-        &mut self,
-        net: &Network,
-        subjects: &Subjects,
-        bot: usize,
-        state: SyncState,
-    ) -> Verdict {
-        let SyncState::Synchronised { confirmations } = state else {
-            self.is_synchronised = false;
-            return Ok(());
-        };
-        self.has_synchronised = true;
-        if core::mem::replace(&mut self.is_synchronised, true) {
-            return Ok(());
-        }
-
-        // The members that can have confirmed the root.
-        let node = net.node(BotRef(bot));
-        let mut confirmers = node.roster().members.len().saturating_sub(1);
-        for (&peer, offer) in &self.offers {
-            let missing = offer.missing(net, bot, peer);
-            let has_timed_out =
-                |session: Transfer| session.has_timed_out(net.local_time(bot), SILENCE_TIMEOUT);
-            if missing.is_empty()
-                || !subjects.is_honest(net, peer)
-                || offer.session.is_some_and(has_timed_out)
-            {
-                continue;
-            }
-
-            if missing.iter().any(|date| *date <= self.as_of) {
-                confirmers = confirmers.saturating_sub(1);
-            }
-            if confirmers < confirmations as usize || !offer.has_precedence(net, bot, peer) {
-                let missing = missing.len();
-                let peer = subjects.name(peer);
-                let message = format!("is synchronised without {missing} entries of {peer}");
-                return Invariant::TruthfulReports.violated(bot, message);
-            }
-        }
-        Ok(())
     }
 }
 
@@ -298,8 +317,32 @@ impl Offer {
             .collect()
     }
 
-    /// Returns `true` if `bot` leaves the session to `peer`, which has fewer entries.
-    fn has_precedence(&self, net: &Network, bot: usize, peer: usize) -> bool {
+    fn on_request(&mut self, now: Instant, count: usize) {
+        // The neighbour has not been silent while it had nothing to answer.
+        if let (0, Some(session)) = (self.unanswered, &mut self.session) {
+            session.progress_at = now;
+        }
+        self.unanswered += count;
+    }
+
+    fn on_answer(&mut self, now: Instant, count: usize) {
+        if let Some(session) = &mut self.session {
+            session.on_progress(now);
+        }
+        self.unanswered = self.unanswered.saturating_sub(count);
+    }
+
+    fn has_timed_out(&self, now: Instant) -> bool {
+        self.session.is_some_and(|session| {
+            let is_waiting = self.unanswered > 0;
+            let end = if is_waiting { now } else { session.progress_at };
+            session.has_timed_out(end, SILENCE_TIMEOUT)
+        })
+    }
+
+    /// Returns `true` if it is up to `peer` to run the session, because it has fewer entries than
+    /// `bot` and is catching up.
+    fn is_left_to_peer(&self, net: &Network, bot: usize, peer: usize) -> bool {
         let entries = net.node(BotRef(bot)).data().len() as u64;
         let local = (entries, net.id(BotRef(bot)));
         let has_fewer =

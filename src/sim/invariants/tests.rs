@@ -1,7 +1,7 @@
 //! Plants a violation of each invariant in a running simulation, and expects it to be reported.
 
 use alloc::boxed::Box;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -734,60 +734,53 @@ fn cutoff_does_not_excuse_an_earlier_write_with_a_slow_clock() {
     });
 }
 
-/// Restarts bob, and cuts him off a second later, while he downloads a value from ann.
-async fn interrupt_download(sim: &Sim, [ann, bob, cat]: [Bot; 3]) {
-    sim.crash(&bob);
-    sim.crash(&cat);
-    let value = "x".repeat(64_000);
-    ann.map("facts").put("tea", &value).await.unwrap();
-    sim.sleep(60 * SECOND).await;
+/// Plants `report` at bob, a `pause` after he was cut off while downloading a value from ann.
+/// Returns the cause of the failure, if any.
+fn report_during_download(pause: Duration, report: SimObservation) -> Option<String> {
+    let result = Sim::try_run(1, async |sim| {
+        let [ann, bob, _] = sim.community(["ann", "bob", "cat"]).await;
+        sim.crash(&bob);
+        sim.partition([&ann, &bob], []);
+        let value = "x".repeat(64_000);
+        ann.map("facts").put("tea", &value).await.unwrap();
+        sim.sleep(60 * SECOND).await;
 
-    let path = PathConfig {
-        bytes_per_second: Some(8_000),
-        ..PathConfig::default()
-    };
-    sim.with_network(|net| net.set_default_path(path));
-    let bob = sim.restart(&bob).await;
-    sim.sleep(SECOND).await;
-    sim.partition([&bob], []);
+        let path = PathConfig {
+            bytes_per_second: Some(8_000),
+            ..PathConfig::default()
+        };
+        sim.with_network(|net| net.set_default_path(path));
+        let bob = sim.restart(&bob).await;
+        sim.sleep(SECOND).await;
+        sim.partition([&bob], [&ann]);
+        sim.sleep(pause).await;
+        plant(&sim, BOB, report);
+    });
+    result.err().map(|failure| failure.cause)
 }
 
 #[test]
-fn early_report_of_synchronisation_is_found_until_the_neighbour_has_been_silent_for_30_s() {
-    let report = |pause: Duration| {
-        Sim::try_run(1, async |sim| {
-            interrupt_download(&sim, sim.community(["ann", "bob", "cat"]).await).await;
-            sim.sleep(pause).await;
-            let state = DataEvent::State(SyncState::Synchronised { confirmations: 1 });
-            let event = Event::Data(Box::new(state));
-            plant(&sim, BOB, SimObservation::Protocol(event));
-        })
-    };
-    let failure = report(27 * SECOND).unwrap_err();
-    assert!(
-        failure.cause.contains("without 1 entries of ann"),
-        "{failure}"
-    );
-    assert_eq!(report(30 * SECOND), Ok(()));
+fn early_synchronisation_is_excused_only_by_30_s_of_silence_and_another_confirmation() {
+    for (seconds, confirmations, expected) in [
+        (27, 1, Some("without 1 entries of ann")),
+        (30, 2, Some("counts more confirmations")),
+        (30, 1, None),
+    ] {
+        let state = DataEvent::State(SyncState::Synchronised { confirmations });
+        let report = SimObservation::Protocol(Event::Data(Box::new(state)));
+        match (report_during_download(seconds * SECOND, report), expected) {
+            (Some(cause), Some(expected)) => assert!(cause.contains(expected), "{cause}"),
+            (cause, expected) => assert_eq!(cause.as_deref(), expected),
+        }
+    }
 }
 
 #[test]
-fn early_readiness_is_found_until_the_download_has_stalled_for_10_s() {
-    let report = |pause: Duration| {
-        Sim::try_run(1, async |sim| {
-            interrupt_download(&sim, sim.community(["ann", "bob", "cat"]).await).await;
-            sim.sleep(pause).await;
-            let response = Ok(api::Response::Ready(()));
-            plant(
-                &sim,
-                BOB,
-                SimObservation::Response(RequestId(u64::MAX), response),
-            );
-        })
-    };
-    let failure = report(7 * SECOND).unwrap_err();
-    assert!(failure.cause.contains("is ready before"), "{failure}");
-    assert_eq!(report(10 * SECOND), Ok(()));
+fn early_readiness_is_excused_only_by_a_stall_of_10_s() {
+    let ready = || SimObservation::Response(RequestId(u64::MAX), Ok(api::Response::Ready(())));
+    let cause = report_during_download(7 * SECOND, ready()).unwrap();
+    assert!(cause.contains("is ready before"), "{cause}");
+    assert_eq!(report_during_download(10 * SECOND, ready()), None);
 }
 
 #[test]
