@@ -274,7 +274,7 @@ impl Network {
         let name = options.name.clone();
         let rate = options.limits.link_message_rate;
         let invitation = match &options.start {
-            Start::Join { invitation, .. } => Some((invitation.inviter(), invitation.checkpoint())),
+            Start::Join { invitation, .. } => Some(invitation.clone()),
             _ => None,
         };
         let node = Node::open(options, &host.identity, seed, now, items)?;

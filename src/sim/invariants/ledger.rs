@@ -3,14 +3,14 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::posts::PostModel;
 use super::{Invariant, Subjects, Verdict};
 use crate::api::{
     self, Checkpoint, Choice, InvitedRole, MemberRole, ProposalOutcome, ProposalSubject,
-    ProposedChange, Request,
+    ProposedChange, Request, Response,
 };
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
@@ -31,8 +31,13 @@ pub(super) struct LedgerModel {
     forked: BTreeSet<CommunityId>,
     /// The bots that have lost stored state since they last settled.
     amnesiac: BTreeSet<usize>,
-    /// The bots that have ever lost stored state, or their membership.
-    interrupted: BTreeSet<usize>,
+    /// When each bot last lost stored state or its membership, or an owner proposed its key. That
+    /// can admit a bot whose own application has been refused.
+    interrupted_at: BTreeMap<usize, Instant>,
+    /// When each bot last settled as a member.
+    settled_at: BTreeMap<usize, Instant>,
+    /// When each invitation was made.
+    invited_at: BTreeMap<String, Instant>,
     /// The bots that may have contradicted themselves, because they have lost a block or it was
     /// decided while they were amnesiac, with the height of that block.
     excused: BTreeSet<(usize, u64)>,
@@ -53,14 +58,20 @@ impl LedgerModel {
         self.removals.retain(|(other, _), _| *other != bot);
     }
 
-    pub(super) fn on_settled<'a>(&mut self, bots: impl Iterator<Item = &'a usize>) {
+    pub(super) fn on_settled<'a>(&mut self, now: Instant, bots: impl Iterator<Item = &'a usize>) {
         for bot in bots {
+            self.settled_at.insert(*bot, now);
             self.amnesiac.remove(bot);
         }
     }
 
     pub(super) fn is_forked(&self, community: &CommunityId) -> bool {
         self.forked.contains(community)
+    }
+
+    fn interrupt(&mut self, net: &Network, key: &BotId) {
+        let bot = net.index_of(key);
+        self.interrupted_at.extend(bot.map(|bot| (bot, net.now())));
     }
 
     /// Returns `true` if something has happened after which `bot` may need a new invitation, even
@@ -72,28 +83,39 @@ impl LedgerModel {
         ledger: &Ledger,
         bot: usize,
     ) -> bool {
-        let subject = &subjects.bots[&bot];
-        if self.interrupted.contains(&bot) || self.recovered.contains(&subject.community) {
+        // Whatever happened before the bot last settled as a member is over.
+        let settled_at = self.settled_at.get(&bot);
+        let is_interrupted_since = |bot: usize, since| {
+            self.interrupted_at
+                .get(&bot)
+                .is_some_and(|at| Some(at) >= since)
+        };
+        let is_on_other_branch = |own: &Ledger| own.branch() != ledger.branch();
+        if is_interrupted_since(bot, settled_at)
+            || net
+                .node(BotRef(bot))
+                .ledger()
+                .is_some_and(is_on_other_branch)
+        {
             return true;
         }
-        let Some((inviter, checkpoint)) = subject.invitation else {
+        let Some(invitation) = &subjects.bots[&bot].invitation else {
             return false;
         };
 
-        // The inviter is Byzantine, or has lost its state, its membership or its vote.
+        // The inviter is Byzantine, or has since lost its state, its membership or its vote.
+        let since = settled_at.max(self.invited_at.get(&invitation.to_string()));
+        let inviter = invitation.inviter();
         let is_interrupted = subjects
             .honest(net, &inviter)
-            .is_none_or(|inviter| self.interrupted.contains(&inviter));
+            .is_none_or(|inviter| is_interrupted_since(inviter, since));
+        let height = invitation.checkpoint().height;
         let is_voter = |ledger: &Ledger| ledger.state().voters().contains(&inviter);
-        let was_voter = ledger
-            .prefix(checkpoint.height)
-            .is_some_and(|it| is_voter(&it));
+        let has_lost_vote =
+            ledger.prefix(height).is_some_and(|it| is_voter(&it)) && !is_voter(ledger);
 
-        // An owner can propose a key whose own application has been refused.
-        let is_proposed_directly = self.proposed.iter().any(|(_, change)| {
-            matches!(change, ProposedChange::Admit { bot: key, .. } if *key == net.id(BotRef(bot)))
-        });
-        is_interrupted || (was_voter && !is_voter(ledger)) || is_proposed_directly
+        let is_void = ledger.is_before_recovery(height);
+        is_interrupted || (settled_at.is_none() && (has_lost_vote || is_void))
     }
 
     /// Updates the model with an observation of `bot`, and checks the invariants of the ledger.
@@ -117,6 +139,12 @@ impl LedgerModel {
             }
             SimObservation::Request(_, Request::Propose(propose)) => {
                 self.proposed.push((bot, propose.change.clone()));
+                if let ProposedChange::Admit { bot: key, .. } = &propose.change {
+                    self.interrupt(net, key);
+                }
+            }
+            SimObservation::Response(_, Ok(Response::Invite(new))) => {
+                self.invited_at.insert(new.invitation.clone(), net.now());
             }
             SimObservation::Request(_, Request::Invite(invite)) => {
                 let role = match invite.role {
@@ -139,7 +167,7 @@ impl LedgerModel {
             }
             SimObservation::StorageLost => {
                 self.amnesiac.insert(bot);
-                self.interrupted.insert(bot);
+                self.interrupted_at.insert(bot, net.now());
                 for ((_, height), (_, holders)) in &mut self.blocks {
                     if holders.remove(&bot) {
                         self.excused.insert((bot, *height));
@@ -219,7 +247,7 @@ impl LedgerModel {
                 cause,
             } => {
                 self.removals.insert((bot, *member), net.now());
-                self.interrupted.extend(net.index_of(member));
+                self.interrupt(net, member);
                 // A proof is about a proposal. The other causes, such as leaving, have none.
                 if let StatusCause::Decision(number) = cause {
                     let is_recovered = self.recovered.contains(&subjects.bots[&bot].community);

@@ -556,12 +556,21 @@ fn member_that_needs_a_new_invitation_is_awaited_only_once_it_has_one() {
 
 #[test]
 fn member_that_gives_up_is_excused_only_by_a_mishap_at_itself_or_its_inviter() {
-    for (victim, expected) in [(ANN, None), (CAT, None), (BOB, Some(LedgerProgress))] {
+    for (victim, is_old, expected) in [
+        (ANN, false, None),
+        (CAT, false, None),
+        (BOB, false, Some(LedgerProgress)),
+        (ANN, true, Some(LedgerProgress)),
+        (CAT, true, Some(LedgerProgress)),
+    ] {
         let result = Sim::try_run(1, async |sim| {
             let ann = sim.create("ann").await;
             for name in ["bob", "cat"] {
                 let bot = sim.join(name, ann.invite().await.unwrap()).await;
                 bot.ready().await.unwrap();
+            }
+            if is_old {
+                plant(&sim, victim, SimObservation::StorageLost);
             }
             sim.settle().await;
 
@@ -572,12 +581,14 @@ fn member_that_gives_up_is_excused_only_by_a_mishap_at_itself_or_its_inviter() {
                 sim.with_network(|net| net.hosts[bot].cold.disk.clear());
                 sim.restart(&sim.bots()[bot]).await;
             }
-            plant(&sim, victim, SimObservation::StorageLost);
+            if !is_old {
+                plant(&sim, victim, SimObservation::StorageLost);
+            }
             sim.bot("cat").ready().await.unwrap_err();
             sim.heal_and_settle().await;
         });
         let found = result.err().map(|it| it.violation.unwrap().invariant);
-        assert_eq!(found, expected, "{victim}");
+        assert_eq!(found, expected, "{victim} {is_old}");
     }
 }
 
