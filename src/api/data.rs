@@ -275,7 +275,8 @@ request_types! {
     /// Waits until each member with which this bot has a link has all the data that it has now.
     ///
     /// The response lists those that have not confirmed that in time. If there is no link, it comes
-    /// at once, and lists all other members. It is empty if the bot has no data.
+    /// at once, and lists all other members. It also lists them all while this bot has entries that
+    /// they refuse because its clock is fast. It is empty if the bot has no data.
     pub struct ReplicateData {
         /// How long to wait.
         pub timeout_ms: u64,

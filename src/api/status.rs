@@ -79,8 +79,8 @@ request_types! {
     /// Stops the bot, and responds when its state is durable and its links are closed.
     ///
     /// The bot first spends up to five seconds on running commands and on sending what it has
-    /// queued. The request fails with the kind `unavailable` if posts could not be sent, or if no
-    /// member has confirmed the arrival of a post from the last 35 seconds. The bot stops
+    /// queued. The request fails with the kind `unavailable` if posts could not be sent, or if a
+    /// post from the last 35 seconds may still be on its way on an open link. The bot stops
     /// nevertheless.
     #[derive(Default)]
     pub struct Stop {}

@@ -30,13 +30,8 @@ impl Replications {
         params: &api::ReplicateData,
     ) -> Result<Reply, Error> {
         cx.require_membership()?;
-        let replication = Replication {
-            requested_at: cx.now(),
-            deadline: cx.now() + Duration::from_millis(params.timeout_ms),
-            is_departure: false,
-        };
-        self.0.insert(id, replication);
-        Ok(Reply::Later)
+        let timeout = Duration::from_millis(params.timeout_ms);
+        Ok(self.wait(cx.now(), id, timeout, false))
     }
 
     pub(super) fn prepare_departure(
@@ -45,17 +40,27 @@ impl Replications {
         id: RequestId,
     ) -> Result<Reply, Error> {
         cx.ledger()?;
-        let replication = Replication {
-            requested_at: cx.now(),
-            deadline: cx.now() + DEPARTURE_TIMEOUT,
-            is_departure: true,
-        };
-        self.0.insert(id, replication);
-        Ok(Reply::Later)
+        Ok(self.wait(cx.now(), id, DEPARTURE_TIMEOUT, true))
     }
 
-    /// Removes a request that need not or cannot wait any longer, and returns it with the members
-    /// that may lack data.
+    fn wait(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        timeout: Duration,
+        is_departure: bool,
+    ) -> Reply {
+        let replication = Replication {
+            requested_at: now,
+            deadline: now + timeout,
+            is_departure,
+        };
+        self.0.insert(id, replication);
+        Reply::Later
+    }
+
+    /// Schedules the sessions that the requests still need. Removes a request that need not or
+    /// cannot wait any longer, and returns it with the members that may lack data.
     pub(super) fn pop_finished(
         &mut self,
         cx: &mut RequestContext<'_>,

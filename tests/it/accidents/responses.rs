@@ -46,10 +46,9 @@ const OTHER_METHODS: &str = "ready status metrics peers connect disconnect set_a
     observe_events now sleep cancel stop get scan history scan_past watch get_counter \
     scan_counters top_counters count get_record scan_records random_record count_records \
     get_endorsed scan_endorsed watch_endorsed namespaces compare_data replicate_data publish \
-    subscribe inbox \
-    register_command unregister_command respond call call_all claim renew_claim complete_claim \
-    claim_winner members member set_members health rules invitations join_requests proposals \
-    proposal check_proposal proof prepare_recovery fetch_checkpoint";
+    subscribe inbox register_command unregister_command respond call call_all claim renew_claim \
+    complete_claim claim_winner members member set_members health rules invitations join_requests \
+    proposals proposal check_proposal proof prepare_recovery fetch_checkpoint";
 
 /// What a response has promised.
 enum Promise {
