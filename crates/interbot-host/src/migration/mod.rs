@@ -205,15 +205,22 @@ impl Migration {
         // Only the program's bot can leave, because the other members may depend on its listener.
         // Once it has left, it has no data to copy, and the move needs only a rename. The last
         // voter cannot leave (M-13), so of bots that move at once, one remains as the sole member.
-        let mut is_replicated = true;
+        let mut may_have_left_data = false;
         if self.applicant.is_some() && !self.was_sole_member {
-            match depart(&self.current).await {
-                Ok(is_confirmed) => is_replicated = is_confirmed,
-                // An owner who has stopped the bot meanwhile has cancelled the move.
-                Err(stopped) => {
-                    self.cancel().await;
-                    return Err(stopped);
-                }
+            let bot = &self.current;
+            let is_member = bot.status().await.is_ok_and(|status| status.is_member);
+            may_have_left_data = is_member && !replicate(bot).await;
+
+            // A departure that is submitted without a link would be committed as soon as one opens,
+            // before any data has crossed it.
+            if bot.status().await.is_ok_and(|status| !is_cut_off(&status)) {
+                leave(bot).await;
+            }
+
+            // An owner who has stopped the bot meanwhile has cancelled the move.
+            if let Err(stopped) = bot.status().await {
+                self.cancel().await;
+                return Err(stopped);
             }
         }
 
@@ -248,7 +255,7 @@ impl Migration {
         }
         let mut report = result?;
         report.may_have_left_data =
-            !is_replicated && report.outcome == MigrationOutcome::NotSoleMember;
+            may_have_left_data && report.outcome == MigrationOutcome::NotSoleMember;
 
         unblock(move || {
             // The new state has been moved out of this directory. Only the lock and the states of
@@ -513,37 +520,32 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Waits a while for the neighbours to have the data of `bot`, because they accept none from a
-/// former member, and then leaves. Returns `true` if they have confirmed the data.
-///
-/// Fails only if the bot has stopped.
-async fn depart(bot: &Bot) -> Result<bool, Error> {
+/// former member. Returns `true` if they have confirmed it.
+async fn replicate(bot: &Bot) -> bool {
     let start = Instant::now();
-    let is_replicated = loop {
-        let status = bot.status().await?;
-        if !status.is_member {
-            return Ok(true);
-        }
-
+    let mut is_confirmed = false;
+    while let Ok(status) = bot.status().await
+        && status.is_member
+    {
         // Without a link, the response comes at once.
         let remaining = SYNC_TIMEOUT.saturating_sub(start.elapsed());
         let request = ReplicateData::new(remaining.as_millis() as u64);
-        let is_replicated = bot.request(request).await.is_ok_and(|it| it.is_empty());
+        is_confirmed = bot.request(request).await.is_ok_and(|it| it.is_empty());
 
-        // A departure that is submitted without a link would be committed as soon as one opens,
-        // before the data has crossed it.
-        if status.links == 0 && status.members > 1 {
-            if start.elapsed() >= LEAVE_TIMEOUT {
-                return Ok(is_replicated);
-            }
-        } else if is_replicated || start.elapsed() >= SYNC_TIMEOUT {
-            break is_replicated;
+        let is_over = match is_cut_off(&status) {
+            true => start.elapsed() >= LEAVE_TIMEOUT,
+            false => is_confirmed || start.elapsed() >= SYNC_TIMEOUT,
+        };
+        if is_over {
+            break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    }
+    is_confirmed
+}
 
-    leave(bot).await;
-    bot.status().await?;
-    Ok(is_replicated)
+const fn is_cut_off(status: &Status) -> bool {
+    status.links == 0 && status.members > 1
 }
 
 /// Leaves the community of `bot`, and waits a while for its members to confirm that.
