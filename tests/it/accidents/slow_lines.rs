@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use interbot::api::ErrorKind;
+use interbot::api::{ErrorKind, SyncPhase};
 use interbot::sim::PathConfig;
 
 use super::*;
@@ -23,6 +23,64 @@ async fn put_large_values(bot: &Bot, count: u64) {
 
 async fn count_values(bot: &Bot) -> u64 {
     bot.map::<String>("facts").len("").await.unwrap()
+}
+
+/// Leaves ann as the only bot that runs, and the only one with 60 large values.
+async fn write_alone(sim: &Sim) -> [Bot; 3] {
+    let [ann, bob, cleo] = slow_community(sim, 40_000).await;
+    for bot in [&bob, &cleo] {
+        sim.stop(bot).await;
+    }
+    put_large_values(&ann, 60).await;
+    sim.sleep(MINUTE).await;
+    [ann, bob, cleo]
+}
+
+async fn is_synchronised(bot: &Bot) -> bool {
+    bot.status().await.unwrap().data.phase == SyncPhase::Synchronised
+}
+
+#[test]
+fn bots_do_not_confirm_each_other_while_their_source_restarts() {
+    for seconds in [5, 15] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = write_alone(&sim).await;
+            let bots = [sim.restart(&bob).await, sim.restart(&cleo).await];
+            sim.sleep(seconds * SECOND).await;
+            sim.crash(&ann);
+
+            for second in 0..120 {
+                if second == 8 {
+                    sim.restart(&ann).await;
+                }
+                for bot in &bots {
+                    let is_synchronised = is_synchronised(bot).await;
+                    assert!(!is_synchronised || count_values(bot).await == 60);
+                }
+                sim.sleep(SECOND).await;
+            }
+            assert!(is_synchronised(&bots[0]).await && is_synchronised(&bots[1]).await);
+        });
+    }
+}
+
+#[test]
+fn bot_is_no_longer_synchronised_once_a_neighbour_with_more_data_returns() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = write_alone(&sim).await;
+        sim.stop(&ann).await;
+        let bots = [sim.restart(&bob).await, sim.restart(&cleo).await];
+        sim.settle().await;
+
+        // Ann would be slow to tell them by a session of her own.
+        sim.with_network(|net| net.set_latency(SECOND));
+        let ann = sim.restart(&ann).await;
+        while ann.status().await.unwrap().links < 2 {
+            sim.sleep(SECOND / 10).await;
+        }
+        sim.sleep(2 * SECOND).await;
+        assert!(!is_synchronised(&bots[0]).await && !is_synchronised(&bots[1]).await);
+    });
 }
 
 #[test]

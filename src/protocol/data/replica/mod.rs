@@ -249,6 +249,13 @@ impl Replica {
     /// that are still waiting for their blobs.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
+        let session = self.session.take_if(|session| session.link() == link);
+        let is_postponed =
+            |peer| self.round.has_postponed(&peer) && !self.round.has_synced_with(&peer);
+        if session.is_some() || self.neighbours.id(link).is_some_and(is_postponed) {
+            self.round.wait_for_reconnection(self.now.instant);
+        }
+
         self.peers.remove(&link);
         self.queues.remove(link);
         self.neighbours.remove(link);
@@ -258,8 +265,6 @@ impl Replica {
         // The authors whose entries came over this link must be unmuted on the others.
         let requests = self.sources.remove_link(link);
         self.send_mutes(requests);
-
-        self.session.take_if(|session| session.link() == link);
         self.drive();
     }
 

@@ -214,7 +214,8 @@ impl Replica {
 
         // The first STATUS on a link shows that the neighbour replicates data, so a bot that is not
         // synchronised now has somebody to ask.
-        if self.neighbours.summary(link).is_none() {
+        let is_first = self.neighbours.summary(link).is_none();
+        if is_first {
             self.start_round_if_unconfirmed();
         }
 
@@ -230,6 +231,11 @@ impl Replica {
                 self.start_round_if_unconfirmed();
             }
             return;
+        }
+
+        // The members that confirmed the local root may lack this neighbour's entries too.
+        if is_first && summary.entries > self.entry_count() {
+            self.round.mark_unsynchronised(now, &mut self.random);
         }
 
         // The neighbour is behind if it says so, or if its as-of date precedes entries that should

@@ -28,6 +28,11 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for which this bot postpones its own sync session with a neighbour while that
 /// neighbour is still fetching entries from this bot.
 const MAX_SERVING_WAIT: Duration = Duration::from_secs(60);
+/// Time allowed for a link to reopen after it has closed during a session.
+const RECONNECTION_WAIT: Duration = Duration::from_secs(10);
+/// Age of a round after which it no longer waits for a link to reopen. A Byzantine neighbour could
+/// otherwise keep it from ending.
+const MAX_RECONNECTION_AGE: Duration = Duration::from_secs(600);
 /// Time allowed for synced entries to propagate before the members are asked for their Merkle roots
 /// again.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
@@ -120,6 +125,7 @@ impl RoundTally {
 #[derive(Debug)]
 pub(super) struct SyncRound {
     phase: Phase,
+    started_at: Instant,
     queries_sent: u32,
     /// When the last two queries were sent, oldest first, for rate limiting.
     query_times: [Option<Instant>; 2],
@@ -154,6 +160,7 @@ impl SyncRound {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             phase: Phase::Idle { until: now },
+            started_at: now,
             queries_sent: 0,
             query_times: [None; 2],
             query: None,
@@ -268,6 +275,7 @@ impl SyncRound {
         match self.phase {
             // A new round begins.
             Phase::Idle { until } if until <= now => {
+                self.started_at = now;
                 self.queries_sent = 0;
                 self.outcomes.clear();
                 self.postponed.clear();
@@ -399,6 +407,21 @@ impl SyncRound {
         if !self.is_idle() {
             self.outcomes.remove(&peer);
             self.postponed.insert(peer);
+        }
+    }
+
+    /// Gives a neighbour whose link has closed during a download time to return. The others may
+    /// lack its entries too, and would confirm the local root at once.
+    pub(super) fn wait_for_reconnection(&mut self, now: Instant) {
+        if !self.is_idle() && now.since(self.started_at) < MAX_RECONNECTION_AGE {
+            let until = now + RECONNECTION_WAIT;
+            self.phase = match self.phase {
+                Phase::QueryScheduled { until: at } => Phase::QueryScheduled {
+                    until: at.max(until),
+                },
+                _ => Phase::Querying { until },
+            };
+            self.has_new_reports = false;
         }
     }
 
