@@ -274,9 +274,11 @@ request_types! {
 
     /// Waits until each member with which this bot has a link has all the data that it has now.
     ///
-    /// The response lists those that have not confirmed that in time. If there is no link, it comes
-    /// at once, and lists all other members. It also lists them all while this bot has entries that
-    /// they refuse because its clock is fast. It is empty if the bot has no data.
+    /// The response lists those that have not confirmed that in time, and is empty if the bot has no
+    /// data. It lists all other members if this bot has entries that they refuse because its clock
+    /// is fast, or if it has no link. It waits for a link only in the first seconds after a start.
+    ///
+    /// A member that has confirmed the data can take another 30 seconds to store it.
     pub struct ReplicateData {
         /// How long to wait.
         pub timeout_ms: u64,

@@ -20,7 +20,9 @@ impl Requests {
     /// `false` if there is none to continue.
     pub(super) fn finish_replication(&mut self, core: &mut Core) -> bool {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
-        let finished = self.replications.pop_finished(cx, !self.stop.is_running());
+        let finished = self
+            .replications
+            .pop_finished(cx, &self.readiness, !self.stop.is_running());
         let Some((id, replication, unconfirmed)) = finished else {
             return false;
         };

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Reply, RequestContext};
+use super::{Readiness, Reply, RequestContext};
 use crate::api::{self, Error, NamedBot, RequestId};
 use crate::time::Instant;
 
@@ -64,14 +64,16 @@ impl Replications {
     pub(super) fn pop_finished(
         &mut self,
         cx: &mut RequestContext<'_>,
+        readiness: &Readiness,
         is_stopping: bool,
     ) -> Option<(RequestId, Replication, Vec<NamedBot>)> {
         let (id, replication, unconfirmed) = self.0.iter().find_map(|(id, replication)| {
             let now = cx.core.now();
             let replica = cx.core.replica();
             let unconfirmed = replica.replicate(now, replication.requested_at);
-            let may_wait =
-                replica.has_neighbours() && now.instant < replication.deadline && !is_stopping;
+            let expects_links = readiness.first_links_deadline() > Some(now.instant);
+            let has_links = replica.has_neighbours() || expects_links;
+            let may_wait = has_links && now.instant < replication.deadline && !is_stopping;
             (unconfirmed.is_empty() || !may_wait).then_some((*id, *replication, unconfirmed))
         })?;
 

@@ -112,6 +112,21 @@ fn departure_waits_for_the_data_or_says_that_some_is_left_behind() {
 }
 
 #[test]
+fn departure_just_after_a_start_waits_for_the_first_link() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = slow_community(&sim, 40_000).await;
+        sim.partition([&ann], []);
+        put_large_values(&ann, 2).await;
+        sim.crash(&ann);
+        sim.heal();
+
+        let receipt = sim.restart(&ann).await.leave().await.unwrap();
+        assert_eq!(receipt.message, "This bot leaves the community.");
+        assert_eq!(count_values(&bob).await, 2);
+    });
+}
+
+#[test]
 fn replication_ends_when_every_neighbour_has_the_data_although_the_bot_keeps_writing() {
     Sim::run(1, async |sim| {
         let [ann, bob, cleo] = slow_community(&sim, 40_000).await;

@@ -106,8 +106,8 @@ export class Api {
    * Stops the bot, and responds when its state is durable and its links are closed.
    *
    * The bot first spends up to five seconds on running commands and on sending what it has
-   * queued. The request fails with the kind `unavailable` if posts could not be sent, or if no
-   * member has confirmed the arrival of a post from the last 35 seconds. The bot stops
+   * queued. The request fails with the kind `unavailable` if posts could not be sent, or if a
+   * post from the last 35 seconds may still be on its way on an open link. The bot stops
    * nevertheless.
    */
   stop(options?: RequestOptions): Promise<null> {
@@ -328,8 +328,12 @@ export class Api {
   /**
    * Waits until each member with which this bot has a link has all the data that it has now.
    *
-   * The response lists those that have not confirmed that in time. If there is no link, it
-   * comes at once, and lists all other members. It is empty if the bot has no data.
+   * The response lists those that have not confirmed that in time, and is empty if the bot has
+   * no data. It lists all other members if this bot has entries that they refuse because its
+   * clock is fast, or if it has no link. It waits for a link only in the first seconds after a
+   * start.
+   *
+   * A member that has confirmed the data can take another 30 seconds to store it.
    */
   replicateData(params: types.ReplicateDataParams, options?: RequestOptions): Promise<Array<types.NamedBot>> {
     return this.#client.request("replicate_data", params, options);
