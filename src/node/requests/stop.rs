@@ -114,8 +114,9 @@ impl Stopping {
             }
             0 => Ok(Response::Stop(())),
             count => {
-                let message =
-                    format!("the bot has stopped, but {count} of its posts reached no member");
+                let message = format!(
+                    "the bot has stopped, but at least {count} of its posts reached no member"
+                );
                 Err(Error::new(ErrorKind::Unavailable, message)
                     .with_hint("publish them again after the next start"))
             }

@@ -268,7 +268,8 @@ fn unconfirmed_data(members: &[NamedBot]) -> String {
     };
     format!(
         "Some of its data may be left behind, because {subject} not confirmed having all of it. \
-         If values are missing, use `interbot export` here and `interbot import` at a member."
+         If values there are missing or outdated, use `interbot export` here, and `interbot import \
+         --overwrite` there, first with --dry-run."
     )
 }
 

@@ -127,6 +127,9 @@ pub(crate) enum MembershipVerb {
     /// Give up this bot's vote, and remain a member
     Resign(Confirmation),
     /// Leave the community
+    ///
+    /// The members accept no data from a former member. The command therefore waits a few seconds
+    /// for them to confirm this bot's data, and warns if they do not.
     Leave(Confirmation),
     /// Move the running bot to another community, or back into the one that it has left
     ///
@@ -461,7 +464,8 @@ async fn warn_of_unconfirmed_data(session: &Session) -> Result<()> {
     let unconfirmed = session.request(api::ReplicateData::new(5_000)).await?;
     if !unconfirmed.is_empty() {
         session.output.warning(&format!(
-            "some of this bot's data may not have reached {} yet, and never will once it has left",
+            "some of this bot's data may not have reached {} yet, and never will once it has left; \
+             to be sure, answer no and try again later",
             labels(&unconfirmed)
         ));
     }

@@ -87,7 +87,8 @@ impl fmt::Display for MigrationReport {
 
         if self.may_have_left_data {
             f.write_str("\nThe old community has not confirmed having all of this bot's data. ")?;
-            f.write_str("If values are missing there, export them from the previous data.")?;
+            f.write_str("If values there are missing or outdated, export the previous data, ")?;
+            f.write_str("and use `interbot import --overwrite` there, first with --dry-run.")?;
         }
 
         if self.is_still_member {
