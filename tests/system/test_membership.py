@@ -354,6 +354,16 @@ def test_leave_warns_of_data_that_no_member_has(testbed):
     assert "may be left behind" in ann.run("leave --yes")
 
 
+def test_signal_reports_lost_posts_without_failing(testbed):
+    ann, bob = community(testbed, 2)
+    bob.stop()
+    ann.run("publish news tea")
+    since = len(ann.events)
+    ann.process.terminate()
+    assert ann.process.wait() == 0
+    assert "reached no member" in ann.expect("notice", since)["message"]
+
+
 def test_stop_cancels_a_move_that_waits_for_its_departure(testbed):
     ann, bob, third, _ = community(testbed, 4)
     elsewhere = Bot(testbed, "cleo", "create").json("invite")["invitation"]

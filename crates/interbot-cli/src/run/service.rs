@@ -173,7 +173,14 @@ impl Service {
             // The server ends when the bot has stopped, for example on a client's request.
             outcome = &mut server => return outcome.map(|()| None),
             never = monitoring => match never {},
-            () = &mut self.shutdown => return tokio::join!(bot.stop(), server).0.map(|()| None),
+            () = &mut self.shutdown => return match tokio::join!(bot.stop(), server).0 {
+                // Lost posts are no failure of the program, which a service manager would record.
+                Err(error) if error.kind == ErrorKind::Unavailable => {
+                    self.log.notice(&format!("Warning: {}.", error.message));
+                    Ok(None)
+                }
+                result => result.map(|()| None),
+            },
             Some(error) = application_failure(&bot), if is_applying => {
                 let _ = tokio::join!(bot.stop(), server);
                 return Err(error);
