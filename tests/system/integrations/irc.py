@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -190,6 +191,7 @@ class IrcServer:
         channel=CHANNEL,
         shared_data=True,
         has_interbot=True,
+        background=False,
     ):
         testbed = self.testbed
         features = f"array set interbot {{factoids 1 karma 1 share-bans 1 bans {bans}}}"
@@ -224,8 +226,13 @@ class IrcServer:
         user = {"user": NOBODY, "group": NOBODY} if os.geteuid() == 0 else {}
         if user:
             subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", directory], check=True)
-        flags = "-n" if (directory / "users").exists() else "-mn"
-        testbed.start(name, "eggdrop", flags, "eggdrop.conf", **user)
+        flags = [] if (directory / "users").exists() else ["-m"]
+        if not background:
+            flags.append("-n")
+        testbed.start(name, "eggdrop", *flags, "eggdrop.conf", **user)
+        if background:
+            assert testbed.processes[name].wait(TIMEOUT) == 0
+            testbed.callback(os.kill, int((directory / "pid").read_text()), signal.SIGKILL)
 
     def limnoria(
         self,

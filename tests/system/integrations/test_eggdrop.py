@@ -273,6 +273,111 @@ def test_script_finds_its_command_in_lastbind_after_output_and_when_offered(test
             assert f"{step} !name" in user.expect(since, step, target=channel).text
 
 
+def test_commands_that_send_a_line_return_the_same_as_on_a_stock_bot(testbed, server):
+    """Eggdrop takes a procedure that ends with a positive result to have handled the event."""
+    ann = server.ann
+    script = r"""
+        # Without a name server, this would delay each login by 40 seconds.
+        unloadmodule dns
+        set files-path [pwd]/files; set text-path files/; set max-dloads 9
+        loadmodule transfer; loadmodule filesys
+        bind pub - !send send
+        proc send {nick uhost handle channel text} {
+            set idx [lindex [dcclist files] 0 0]
+            set results [open results w]
+            foreach command {
+                {putserv "PRIVMSG $channel :server"}
+                {puthelp "NOTICE $nick :help"}
+                {putquick "PRIVMSG $channel :mode" -next}
+                {putnow "PRIVMSG $channel :now\nPRIVMSG $channel :again"}
+                {putserv "PRIVMSG joe :not held"}
+                {putnow "WHO joe"}
+                {putserv "PING joe"}
+                {putserv}
+                {putserv "WHO joe" -last}
+                {dumpfile $nick menu}
+                {dccsend files/menu $nick}
+                {dccsend files/menu joe}
+                {filesend $idx menu $nick}
+                {fileresend $idx menu $nick}
+                {*pub:seen $nick $uhost $handle $channel joe}
+                {putkick $channel $::botnick}
+                {pushmode $channel +m; flushmode $channel}
+                {resetchan $channel}
+            } { puts $results [list $command [catch $command result] $result] }
+            close $results
+            putlog "has sent all"
+        }
+    """
+    results = {}
+    for name in "stock", "egg":
+        testbed.write(name, "files/menu", "oolong\n")
+        start(server, "eggdrop", name, once=True, code=script, has_interbot=name == "egg")
+        ann.expect(nick=name, command="JOIN")
+        PartyLine(testbed, name).ask(".files", "file system")
+    server.await_bots("egg")
+    ann.send(f"MODE {CHANNEL} +oo stock egg")
+
+    ann.say(CHANNEL, "!send")
+    for name in "stock", "egg":
+        until(lambda name=name: "has sent all" in testbed.log(name))
+        results[name] = (testbed.root / name / "results").read_text().splitlines()
+    assert results["egg"] == results["stock"]
+
+
+@pytest.mark.parametrize("order", ["before", "after"])
+def test_script_that_wraps_the_commands_works_across_a_rehash_and_a_restart(server, order):
+    ann = server.ann
+    # Scripts have several ways of surviving a rehash.
+    wrappers = """
+        proc tagged {command line} { $command "$line +tag" }
+
+        catch {rename putserv old_serv}
+        proc putserv {line} { tagged old_serv $line }
+
+        if {[info procs puthelp] eq ""} { rename puthelp old_help }
+        proc puthelp {line} { tagged old_help $line }
+
+        catch {rename putnow old_now}
+        interp alias {} putnow {} tagged old_now
+
+        if {[info commands old_quick] ne ""} { rename putquick ""; rename old_quick putquick }
+        rename putquick old_quick
+        proc putquick {line args} { old_quick $line {*}$args; return 1 }
+    """
+    script = """
+        bind pub - !send send
+        proc send {nick uhost handle channel text} {
+            set results [lmap command {putserv puthelp putnow putquick} {
+                $command "PRIVMSG $channel :$text $command"
+            }]
+            putserv "NOTICE $nick :$text: $results"
+        }
+        bind msg n rehash {apply {args rehash}}
+        bind msg n restart {apply {args restart}}
+        bind evnt - rehash {apply {args { putserv "NOTICE ann :has rehashed" }}}
+    """
+    scripts = [wrappers, "source interbot.tcl"]
+    source = "\n".join(scripts if order == "before" else reversed(scripts))
+    # In the foreground, eggdrop refuses to restart.
+    start(server, "eggdrop", "egg", once=True, code=script, source=source, background=True)
+
+    def check(step):
+        since = ann.say(CHANNEL, f"!send {step}")
+        for command in "putserv", "puthelp", "putnow":
+            ann.expect(since, f"{step} {command} +tag")
+        assert ann.expect(since, f"{step}:").text.startswith(f"{step}: {{}} {{}} {{}} 1 ")
+
+    server.await_bots("egg")
+    check("start")
+
+    ann.expect(ann.say("egg", "rehash"), "has rehashed")
+    check("rehash")
+
+    server.await_bots("egg", since=ann.say("egg", "restart"))
+    check("restart")
+
+
 def test_flood_of_commands_delays_no_kick(server):
     ann = server.ann
     script = """
