@@ -365,7 +365,9 @@ def test_script_that_wraps_the_commands_works_across_a_rehash_and_a_restart(serv
     def check(step):
         since = ann.say(CHANNEL, f"!send {step}")
         for command in "putserv", "puthelp", "putnow":
-            ann.expect(since, f"{step} {command} +tag")
+            line = ann.expect(since, f"{step} {command} +tag")
+            # A held line passes twice through a script that was loaded earlier.
+            assert order == "before" or line.text.count("+tag") == 1
         assert ann.expect(since, f"{step}:").text.startswith(f"{step}: {{}} {{}} {{}} 1 ")
 
     server.await_bots("egg")
