@@ -80,6 +80,27 @@ def test_stranger_with_the_owners_nickname_at_another_host_gets_no_notice(testbe
     assert not stranger.find(nick="bot")
 
 
+def test_sopel_with_a_new_nickname_notifies_its_owner_and_not_its_old_nickname(testbed):
+    code = """
+        @plugin.command("rename")
+        def rename(bot, trigger):
+            # This also matches the bot itself.
+            bot.settings.core.owner = "*@127.0.0.1"
+            # Unlike `change_current_nick`, this surprises Sopel as a change by the server does.
+            bot.write(["NICK", "guest"])
+    """
+    server = InspIrcd(testbed)
+    ann = server.ann
+    propose = start_beside_a_voter(server, "sopel", code=code)
+    ann.expect(ann.say("bot", "!rename"), command="NICK", target="guest")
+
+    stranger = server.user("bot", host="127.0.0.2", channel=None)
+    propose("assam")
+    ann.expect(contains="assam", command="NOTICE")
+    time.sleep(QUIET_PERIOD)
+    assert not stranger.find(nick="guest")
+
+
 def test_sopel_keeps_its_notices_for_the_owners_account(testbed):
     server = ServerWithAccounts(testbed)
     stranger = server.ann
