@@ -68,14 +68,15 @@ impl Node {
         }
 
         let machines = self.core.machines();
+        let membership = machines.membership.as_ref();
         if !machines.is_member() {
-            return false;
+            // M-54.7: an inviter without addresses is no target, but may need this bot's relay.
+            return membership.is_some_and(|membership| membership.is_applying_through(peer));
         }
         if machines.members().contains(&peer) {
             return true;
         }
 
-        let membership = machines.membership.as_ref();
         let priority =
             membership.and_then(|membership| membership.slot_priority(wall, peer, credential));
         priority >= Some(SlotPriority::Invited)

@@ -57,11 +57,12 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
 
     // Warn the owner of addresses that may not work, of a fragile number of voters, and of an
     // admission that cannot be proposed at once. `all` also holds for an empty list, which only an
-    // invitation to rejoin can have. This bot then dials the other one (M-54.7).
+    // invitation to rejoin can have.
     let unreachable = list.iter().all(is_private_address).then(|| {
-        if list.is_empty() {
-            return "this bot only dials, so the returning bot must listen at its earlier address; \
-                    if that has changed, tell this bot the new one with `connect`"
+        // M-54.7: this bot dials the other one, which may itself be the only one to run a relay.
+        if params.role == InvitedRole::Rejoin {
+            return "this bot is not reachable from the internet, and dials the returning bot at \
+                    its earlier address; if that has changed, give it the new one with `connect`"
                 .into();
         }
         format!(

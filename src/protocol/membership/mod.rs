@@ -711,6 +711,13 @@ impl Membership {
         Some((invitation.inviter(), invitation.token().hash().0))
     }
 
+    /// Returns `true` if `peer` is the inviter of this bot's open application.
+    #[must_use]
+    pub(crate) fn is_applying_through(&self, peer: BotId) -> bool {
+        self.open_application()
+            .is_some_and(|(inviter, _)| inviter == peer)
+    }
+
     /// Returns the claim of `peer` to a restricted link, given its handshake `credentials`, or
     /// `None` if this bot accepts no such link from that peer (M-46).
     #[must_use]
@@ -720,8 +727,10 @@ impl Membership {
         peer: BotId,
         credentials: &[u8],
     ) -> Option<SlotPriority> {
-        // M-54: an inviter without addresses dials the member that it has invited to rejoin.
-        if self.inviter() == Some(peer) && self.invitation_addresses.is_empty() {
+        // M-54.7: an inviter that cannot be reached dials the bot that it has invited to rejoin. A
+        // member accepts that link anyway, and must not give a former member this priority.
+        let is_member = self.engine.as_ref().is_some_and(Engine::is_member);
+        if !is_member && self.is_applying_through(peer) {
             return Some(SlotPriority::Expected);
         }
 
@@ -734,7 +743,7 @@ impl Membership {
 
         // M-46.3: a bot that is not a member accepts a link only if it is a former member and the
         // peer is a member. It may be the only bot that has the block which ended its membership.
-        if !engine.is_member() {
+        if !is_member {
             return as_member.filter(|_| state.former_members.contains_key(&self.key.id));
         }
 

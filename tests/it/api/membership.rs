@@ -7,6 +7,7 @@ use interbot::api::{
 };
 use interbot::crypto::RustCrypto;
 use interbot::membership::Proof;
+use interbot::sim::Network;
 
 use super::harness::*;
 
@@ -134,27 +135,40 @@ fn member_is_renamed_by_vote_and_keeps_its_role() {
 }
 
 #[test]
-fn only_reachable_bot_rejoins_with_an_invitation_of_one_that_only_dials() {
-    let mut hosts = Hosts::founder();
-    hosts.ok(ANN, put("tea", json("hot")));
-    let invite = |role| api::Invite::new().with_role(role);
-    let invitation = hosts.ok(ANN, invite(InvitedRole::Learner));
-    let mut dialling = options(BOB, join(&invitation));
-    dialling.addresses.clear();
-    dialling.capabilities = interbot::link::Capabilities::CLIENT_ONLY;
-    hosts.open(BOB, dialling).expect("the options are valid");
-    hosts.ok(BOB, api::Ready::default());
-    hosts.net.replace_disk(at(ANN), true);
-    hosts.run(600 * SECOND);
+fn only_reachable_bot_rejoins_with_an_invitation_of_one_that_cannot_be_dialled() {
+    for only_dials in [true, false] {
+        let mut hosts = Hosts::founder();
+        hosts.ok(ANN, put("tea", json("hot")));
+        let invite = |role| api::Invite::new().with_role(role);
+        let invitation = hosts.ok(ANN, invite(InvitedRole::Learner));
+        let mut at_home = options(BOB, join(&invitation));
+        if only_dials {
+            at_home.addresses.clear();
+            at_home.capabilities = interbot::link::Capabilities::CLIENT_ONLY;
+        } else {
+            at_home.addresses = vec!["tcp://192.168.0.2:7700".into()];
+        }
+        hosts.open(BOB, at_home).expect("the options are valid");
+        hosts.ok(BOB, api::Ready::default());
+        hosts.net.replace_disk(at(ANN), true);
+        hosts.run(600 * SECOND);
 
-    let refused = hosts.error(BOB, invite(InvitedRole::Learner));
-    assert_eq!(refused.kind, ErrorKind::InvalidState);
-    let invitation = hosts.ok(BOB, invite(InvitedRole::Rejoin));
-    assert!(invitation.addresses.is_empty() && invitation.warning.is_some());
-    hosts.start(ANN, join(&invitation));
-    hosts.run(120 * SECOND);
-    assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
-    assert_eq!(hosts.ok(ANN, amendment()).pending, None);
+        if only_dials {
+            let refused = hosts.error(BOB, invite(InvitedRole::Learner));
+            assert_eq!(refused.kind, ErrorKind::InvalidState);
+        }
+        let invitation = hosts.ok(BOB, invite(InvitedRole::Rejoin));
+        assert_eq!(invitation.addresses.is_empty(), only_dials);
+        hosts.start(ANN, join(&invitation));
+        // Ann's relay, if she runs one, must let Bob in.
+        let ann = hosts.net.node(at(ANN));
+        assert!(ann.expects(Network::START_TIME, id(BOB), &[]));
+
+        hosts.run(120 * SECOND);
+        assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
+        assert_eq!(hosts.ok(ANN, amendment()).pending, None);
+        assert!(invitation.warning.unwrap().contains("its earlier address"));
+    }
 }
 
 #[test]

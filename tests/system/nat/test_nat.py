@@ -6,6 +6,7 @@ because a busy computer can delay any process.
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -249,6 +250,24 @@ def hears_from(bot, peer):
     before = bot.link(peer)
     after = before and bot.calls(peer) and bot.link(peer)
     return after and after["received_bytes"] != before["received_bytes"]
+
+
+@pytest.mark.parametrize("options", [[], ["--no-listen"]], ids=["tcp", "only_iroh"])
+def test_only_public_member_rejoins_through_a_home(network, options):
+    """It runs the only relay, and has lost everything but its key."""
+    host = network.public_host("server")
+    members = [server := create("server", host, *relay_options(host), *options)]
+    alice = join(members, "alice", network.home("alice", "symmetric"), *options)
+    until(lambda: any(address.startswith("iroh://") for address in alice.addresses()))
+    bob = join(members, "bob", network.home("bob", "symmetric"), *options)
+
+    server.kill()
+    shutil.rmtree("server/state")
+    until(lambda: not any(address.startswith("iroh://") for address in alice.addresses()))
+    invitation = alice.json("invite --role rejoin")["invitation"]
+    server = Bot("server", host, "join", invitation, *relay_options(host), *options).serve()
+    exchange([server, alice, bob])
+    decide([server, alice, bob])
 
 
 def test_address_of_a_home_changes(network):

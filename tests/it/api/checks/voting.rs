@@ -352,7 +352,7 @@ fn invitation_has_only_the_warnings_that_apply_to_its_role() {
     assert!(
         warning(&mut hosts, InvitedRole::Rejoin)
             .unwrap()
-            .contains("only dials")
+            .contains("its earlier address")
     );
 }
 

@@ -46,11 +46,27 @@ fn only_the_inviter_reports_on_an_application_and_a_failure_is_final() {
 }
 
 #[test]
-fn bot_without_a_ledger_accepts_no_applicant() {
-    let subject = Subject::invited(&founders(), STRANGER, Storage::new());
-    for peer in [0, 1] {
-        assert_eq!(subject.machine.slot_priority(START, key(peer), &[]), None);
-    }
+fn applicant_accepts_only_its_inviter_and_only_until_its_application_fails() {
+    let mut subject = Subject::invited(&founders(), STRANGER, Storage::new());
+    let accepted = |subject: &Subject| {
+        let priority = |peer| subject.machine.slot_priority(START, key(peer), &[]);
+        [0, 1].map(|peer| priority(peer).is_some())
+    };
+    assert_eq!(accepted(&subject), [true, false]);
+
+    subject.link(0, LinkAccess::Restricted);
+    report(&mut subject, 0, JoinStatus::Rejected);
+    assert_eq!(accepted(&subject), [false, false]);
+}
+
+/// A higher priority would reveal the members' addresses (M-54.3).
+#[test]
+fn member_with_an_open_application_ranks_a_removed_inviter_as_a_former_member() {
+    let storage = Subject::new(&founders().with_decision(remove(0, 0)), 1).storage;
+    let subject = Subject::invited(&founders(), 1, storage);
+    assert!(subject.machine.join_state().is_some());
+    let priority = subject.machine.slot_priority(START, key(0), &[]);
+    assert_eq!(priority, Some(SlotPriority::FormerMember));
 }
 
 #[test]
