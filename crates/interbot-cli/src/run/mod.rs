@@ -319,17 +319,18 @@ impl StartVerb {
         invitation: &str,
         output: Output,
     ) -> Result<Instance> {
-        let resume = async |reason: &str| {
+        let community = parse_invitation(invitation)?.community();
+        if service.migrator.is_applying_to(community) {
             let instance = service.start(service.builder()).await?;
-            warn_of_ignored_invitation(reason, output);
-            Ok(instance)
-        };
-
-        if service
-            .migrator
-            .is_applying_to(parse_invitation(invitation)?.community())
-        {
-            return resume("this bot has already applied to that community").await;
+            let is_there = instance.bot.status().await?.community == community.to_string();
+            if is_there || !self.bot().embedded {
+                let reason = "this bot has already applied to that community";
+                warn_of_ignored_invitation(reason, output);
+                return Ok(instance);
+            }
+            // The move was interrupted, so the directory still holds another community. The start
+            // below reports that to the parent process.
+            instance.bot.stop().await?;
         }
 
         match service.start(builder).await {
@@ -341,7 +342,9 @@ impl StartVerb {
                 ))
             }
             Err(error) if error.kind == ErrorKind::WrongCommunity => {
-                resume("the data directory holds another community").await
+                let instance = service.start(service.builder()).await?;
+                warn_of_ignored_invitation("the data directory holds another community", output);
+                Ok(instance)
             }
             result => {
                 let mut instance = result?;

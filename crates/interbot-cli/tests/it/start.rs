@@ -487,14 +487,23 @@ fn repeated_join_does_not_hinder_the_return_after_a_recovery() {
 }
 
 #[test]
-fn migration_to_unreachable_community_can_be_replaced() {
-    let (ann, bob, mut gone) = (
+fn migration_to_unreachable_community_can_be_interrupted_and_replaced() {
+    let (ann, mut bob, mut gone) = (
         TestBot::create("ann"),
         TestBot::create("bob"),
         TestBot::create("gone"),
     );
     let invitation = gone.run("invite");
     gone.stop();
+    bob.run(&format!("migrate {invitation}"));
+
+    // A parent process must not get a bot of the old community for the new one's invitation.
+    bob.stop();
+    let join = format!("join {invitation}");
+    let open = format!("{join} --rpc --embedded");
+    bob.fails(&open, 2, "omit the invitation");
+    bob.start(&join);
+
     bob.run(&format!("migrate {invitation}"));
     bob.run("put facts tea hot");
     bob.run(&format!("migrate {}", ann.run("invite --role learner")));
