@@ -287,7 +287,10 @@ impl Settings {
     }
 
     fn read(file: &Path) -> Result<Self> {
-        let text = read_text(file)?;
+        let text = read_text(file).map_err(|error| match file.read_link() {
+            Ok(target) => error.with_hint(format!("check the link's target, {}", target.display())),
+            Err(_) => error,
+        })?;
         let mut settings: Self = toml::from_str(&text).map_err(|error| {
             // The error's own format quotes the line, which may contain the proxy's password.
             let before = error.span().and_then(|span| text.get(..span.start));
@@ -336,8 +339,8 @@ pub(crate) struct Config {
 
 impl Config {
     /// Determines the data directory, and reads the settings. They come from the explicit file,
-    /// which `--config` names, or else from `config.toml` in that directory. The two are never
-    /// merged.
+    /// which `--config` names, or else from `config.toml` in that directory. The two are not
+    /// merged, except that the latter's proxy applies if the former has none.
     pub(crate) fn load(args: &ConfigArgs) -> Result<Self> {
         Self::load_with(args, Settings::read)
     }
@@ -353,7 +356,8 @@ impl Config {
 
             // If the mistake may be in `data-dir`, the default directory could be another bot's.
             let data_dir = salvage_data_dir(file);
-            if args.config.is_some() && args.data_dir.is_none() && data_dir.is_none() {
+            let is_explicit = args.config.as_deref() == Some(file);
+            if is_explicit && args.data_dir.is_none() && data_dir.is_none() {
                 return Err(error.with_hint("correct that file, or add --data-dir"));
             }
 
@@ -388,10 +392,17 @@ impl Config {
         }
 
         let file = data_dir.join(FILE_NAME);
+        // Unlike `exists`, this also finds a symbolic link whose target is missing.
+        let own = match file.symlink_metadata() {
+            Ok(_) => read(&file)?,
+            Err(_) => Settings::default(),
+        };
         let settings = match explicit {
-            Some(settings) => settings,
-            None if file.exists() => read(&file)?,
-            None => Settings::default(),
+            Some(explicit) => Settings {
+                proxy: explicit.proxy.or(own.proxy),
+                ..explicit
+            },
+            None => own,
         };
         Ok(Self {
             data_dir,

@@ -193,6 +193,16 @@ fn mistake_in_the_configuration_file_prevents_only_a_start() {
     ] {
         bot.fails(line, status, "config.toml:1: unknown field `lisen`");
     }
+
+    // The file may name a proxy, which would also apply beside another file.
+    fs::remove_file(bot.path("bot/config.toml")).unwrap();
+    std::os::unix::fs::symlink("moved.toml", bot.path("bot/config.toml")).unwrap();
+    bot.write("explicit.toml", "data-dir = 'bot'");
+    for (line, status) in [("id", 0), ("run", 4), ("run --config explicit.toml", 4)] {
+        bot.fails(line, status, "cannot read bot/config.toml");
+    }
+    let mut command = bot.command("id --config explicit.toml");
+    stdout(command.env_remove("INTERBOT_DATA_DIR"));
 }
 
 #[test]
