@@ -2,6 +2,9 @@
 //!
 //! Each setting comes from the first of: an option, an environment variable, the configuration
 //! file, the default.
+//!
+//! A direct dial reveals the bot's IP address, which cannot be undone. So a proxy is always saved
+//! in the data directory, and a configuration file that cannot be read prevents a start.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -13,6 +16,7 @@ use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
 use interbot::BotId;
 use interbot::api::ErrorKind;
+use interbot_host::transport::Proxy;
 use interbot_host::{DataDir, ListenAddress};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -96,6 +100,9 @@ pub(crate) struct NetworkArgs {
     /// The proxy resolves all names, and iroh is off. Unless --advertise is given, the bot reveals
     /// no address and does not listen. Other users of this computer can see arguments, so put a URL
     /// with a password in the variable or the configuration file.
+    ///
+    /// The first proxy is saved in config.toml in the data directory. The bot dials directly again
+    /// only after you have deleted it there.
     #[arg(
         long,
         env = "INTERBOT_PROXY",
@@ -431,13 +438,46 @@ impl Config {
     /// Returns `true` if it has written them.
     pub(crate) fn save_if_new(&self) -> Result<bool> {
         let file = self.data_dir.join(FILE_NAME);
-        if self.explicit_file.is_some() || file.exists() || self.settings == Settings::default() {
+        if self.explicit_file.is_some() || self.settings == Settings::default() {
             return Ok(false);
         }
+
+        // `save_proxy` may have created the file, in this start or in one that has failed.
+        let line = self.settings.proxy.as_deref().map(proxy_line);
+        let has_only_proxy = read_text(&file).is_ok_and(|text| Some(text) == line);
+        if file.is_symlink() || (file.exists() && !has_only_proxy) {
+            return Ok(false);
+        }
+
         let text = toml::to_string(&self.settings).map_err(invalid)?;
         write_file(&self.data_dir, FILE_NAME, &text)
             .context(format_args!("cannot write {}", file.display()))?;
         Ok(true)
+    }
+
+    /// Adds the proxy at `url` to `config.toml` in the data directory, unless that file has one.
+    pub(crate) fn save_proxy(&self, url: &str) -> Result<()> {
+        // Errors show the proxy in this form, which omits the password.
+        let proxy: Proxy = url.parse()?;
+        let file = self.data_dir.join(FILE_NAME);
+
+        // The owner's text is kept, with its comments.
+        let mut text = proxy_line(url);
+        if file.exists() {
+            if Settings::read(&file)?.proxy.is_some() {
+                return Ok(());
+            }
+            text += &read_text(&file)?;
+        }
+
+        let written = match file.is_symlink() {
+            true => Err(io::Error::other("it is a link, which other bots may share")),
+            false => write_file(&self.data_dir, FILE_NAME, &text),
+        };
+        let hint = format!("add the line `proxy = \"{proxy}\"` there, so that every start uses it");
+        written
+            .context(format_args!("cannot save the proxy in {}", file.display()))
+            .map_err(|error| error.with_hint(hint))
     }
 
     /// Adds the fixed member list to `config.toml` and to `stored`, the settings of that file, in
@@ -478,6 +518,13 @@ impl Config {
     }
 }
 
+/// Returns the line with which [`Config::save_proxy`] saves the proxy at `url`. Its comment also
+/// tells a file that has nothing but this line from one that the owner has written.
+fn proxy_line(url: &str) -> String {
+    let url = toml::Value::from(url);
+    format!("proxy = {url} # Without this line, the bot can reveal its IP address.\n")
+}
+
 /// Returns `true` if this line of a configuration file sets `members` or `community`.
 fn sets_member_list(line: &str) -> bool {
     toml::from_str::<Settings>(line).is_ok_and(|it| it.members.is_some() || it.community.is_some())
@@ -505,7 +552,8 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(unfinished, dir.join(name))
+    // This fails if the file is a mount point, as in a container.
+    fs::rename(&unfinished, dir.join(name)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
 /// Reads a UTF-8 file, or standard input if `file` is `-`, and removes a byte order mark.

@@ -22,7 +22,8 @@ export interface OpenOptions extends ConnectOptions {
   advertise?: string | string[];
   /**
    * A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It cannot be
-   * combined with relays.
+   * combined with relays. The first one is saved in `config.toml` in the data directory, with its
+   * password, and remains the default until it is deleted there.
    */
   proxy?: string;
   /** The `iroh://` addresses of relays to prefer to those of the members. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
-import { renameSync } from "node:fs";
-import { devNull } from "node:os";
+import { renameSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 import * as interbot from "../dist/index.js";
 import { collect, first, openBot, temporaryDirectory } from "./support.js";
@@ -57,8 +57,10 @@ test("a failure rejects with the class of its kind", async (t) => {
 });
 
 test("the proxy outlasts a restart", async (t) => {
-  // With a configuration file, the program saves no options.
-  const bot = await openBot(t, "ann", { proxy: "socks5://a:secret@127.0.0.1:1", config: devNull });
+  // Only the option takes precedence over this file.
+  const config = join(temporaryDirectory(), "other.toml");
+  writeFileSync(config, 'proxy = "socks5://127.0.0.1:2"');
+  const bot = await openBot(t, "ann", { proxy: "socks5://a:secret@127.0.0.1:1", config });
   const pending = bot.api.sleep({ duration_ms: AN_HOUR_MS });
   assert.equal((await bot.api.checkReachability()).proxy, "socks5://127.0.0.1:1");
   process.kill(bot.pid, "SIGKILL");

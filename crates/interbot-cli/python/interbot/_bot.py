@@ -67,7 +67,8 @@ def open(
             not listen can be reached, and can invite, only through a relay.
         advertise: The addresses at which other members reach it, if they differ from `listen`.
         proxy: A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It
-            cannot be combined with relays.
+            cannot be combined with relays. The first one is saved in `config.toml` in `data_dir`,
+            with its password, and remains the default until it is deleted there.
         relay: The `iroh://` addresses of relays to prefer to those of the members.
         serve_relay: The TCP and UDP port on which it runs a relay for the members behind NAT, such
             as `"0.0.0.0:7701"`.

@@ -50,8 +50,8 @@ class Lifecycle(BotTest):
         self.assertEqual({peer.bot.name for peer in await bob.api.peers()}, {"ann", "dan"})
 
     async def test_proxy_outlasts_a_restart(self) -> None:
-        config = self.directory / "empty.toml"  # With this file, the program saves no options.
-        config.touch()
+        config = self.directory / "other.toml"  # Only the option takes precedence over this file.
+        config.write_text('proxy = "socks5://127.0.0.1:2"')
         bot = await self.open("ann", proxy="socks5://ann:secret@127.0.0.1:1", config=config)
         pending = asyncio.create_task(bot.api.sleep(duration_ms=3_600_000))
         self.assertEqual((await bot.api.check_reachability()).proxy, "socks5://127.0.0.1:1")

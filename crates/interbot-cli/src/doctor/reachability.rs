@@ -65,7 +65,8 @@ impl Reachability {
         let proxy = self.own.proxy.as_ref()?;
         Some(match &self.own.proxy_error {
             None => Finding::ok(format_args!("all outbound connections go through {proxy}")),
-            Some(error) => Finding::failed(error).advise("start the proxy, or correct --proxy"),
+            Some(error) => Finding::failed(error)
+                .advise("start the proxy, or correct --proxy and `proxy` in config.toml"),
         })
     }
 

@@ -23,7 +23,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use interbot::BotId;
 use interbot::api::{ErrorKind, Rules};
-use interbot_host::{Builder, parse_invitation};
+use interbot_host::{Builder, DataDir, parse_invitation};
 
 pub(crate) use self::input::read_invitation;
 pub(crate) use self::migration::Migrator;
@@ -161,7 +161,7 @@ impl StartVerb {
     async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
         let args = self.bot();
         // Keep the settings of the file, to find out below which options are not saved in it.
-        let stored = config.settings.clone();
+        let mut stored = config.settings.clone();
         config.settings.apply(&args.network);
         // A bot that is a part of another program opens no port unless it is told to.
         if args.embedded {
@@ -189,6 +189,7 @@ impl StartVerb {
         }
 
         let service = Service::new(config, output, args).await?;
+        self.save_proxy(&service.config, &mut stored)?;
         let instance = match self.start_fixed(&service, &stored, output).await? {
             Some(instance) => instance,
             None => self.start_bot(&service, &invitation, output).await?,
@@ -218,6 +219,23 @@ impl StartVerb {
         Ok((service, instance))
     }
 
+    /// Saves the proxy, if there is one, and adds it to the `stored` settings. This precedes the
+    /// bot's start, so that not even a crash leaves state that a later start would use without it.
+    fn save_proxy(&self, config: &Config, stored: &mut Settings) -> Result<()> {
+        let Some(url) = &config.settings.proxy else {
+            return Ok(());
+        };
+
+        // Opening the directory fails if it belongs to a running bot or to another user.
+        let _locked = match self {
+            Self::Run { .. } => DataDir::open(&config.data_dir)?,
+            _ => DataDir::open_or_create(&config.data_dir)?,
+        };
+        config.save_proxy(url)?;
+        stored.proxy.get_or_insert_with(|| url.clone());
+        Ok(())
+    }
+
     /// Saves the options of a first start for a later `run`, and warns of those that are not saved.
     /// `stored` has the settings of the configuration file.
     fn save_options(&self, config: &Config, mut stored: Settings, output: Output) -> Result<()> {
@@ -227,7 +245,7 @@ impl StartVerb {
             return Ok(());
         }
 
-        // An existing file may be read-only, as in a container. That must not stop the bot.
+        // An existing file may be read-only, as in a container. The bot can run without this.
         if let Err(error) = config.save_member_list(&mut stored) {
             output.warning(&error.message);
         }
@@ -379,7 +397,6 @@ fn warn_of_unsaved_options(stored: &Settings, config: &Config, output: Output) {
     let file = config.file();
     for name in config.settings.differences(stored) {
         let detail = match name {
-            "proxy" if stored.proxy.is_none() => "; a start without it dials directly",
             "listen" if stored.no_listen => ", and remove `no-listen`",
             _ => "",
         };

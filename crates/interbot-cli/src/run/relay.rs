@@ -171,7 +171,9 @@ fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
 fn obstacle(settings: &Settings) -> (&'static str, &'static str) {
     if settings.proxy.is_some() {
         let cause = "iroh uses UDP, which cannot go through the proxy";
-        (cause, "a bot cannot have both a proxy and a relay")
+        let hint = "a bot cannot have both a relay and a proxy, which stays in config.toml until \
+                    you delete it";
+        (cause, hint)
     } else if cfg!(feature = "iroh") {
         ("iroh is turned off", "add iroh to --transports")
     } else {

@@ -2,10 +2,13 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::Stdio;
+
+use serde_json::Value;
 
 use crate::socks::{PASSWORD, SocksServer};
-use crate::support::{Process, TestBot, wait_until};
+use crate::support::{Process, TestBot, wait_for, wait_until};
 
 /// Returns an `IP:PORT` that is free, for a listener whose address is not advertised.
 fn free_address() -> String {
@@ -139,24 +142,80 @@ fn mistaken_network_options_are_explained_without_the_password() {
     assert!(!bot.path("bot").exists());
 }
 
+/// Starts `bot` with the command `line`, stops it, and returns the proxy that it has used.
+#[track_caller]
+fn proxy_of_start(bot: &TestBot, line: &str) -> Value {
+    let mut process = Process::spawn(bot.command(line).stdin(Stdio::piped()));
+    let report = wait_for(|| bot.try_run("--json rpc check_reachability"));
+    bot.run("stop");
+    process.wait();
+    serde_json::from_str::<Value>(&report).unwrap()["proxy"].take()
+}
+
 #[test]
-fn options_that_are_missing_from_the_configuration_file_are_pointed_out() {
-    let mut bot = TestBot::create("ann");
-    bot.stop();
-    let process = bot.spawn("run --proxy socks5://127.0.0.1:1 --advertise a.onion:1");
-    wait_until(|| process.stderr().contains("dials directly"));
-    wait_until(|| {
-        process
-            .stderr()
-            .contains("set `advertise` in bot/config.toml")
-    });
-    let mut command = bot.command("systemd-unit");
-    let status = command
-        .env("INTERBOT_PROXY", "socks5://127.0.0.1:1")
-        .output()
-        .unwrap()
-        .status;
-    assert_eq!(status.code(), Some(2));
+fn first_proxy_applies_until_the_owner_deletes_it() {
+    const FIRST: &str = "socks5://127.0.0.1:1";
+    const OTHER: &str = "socks5://127.0.0.1:2";
+    for line in ["run", "create --rpc --embedded", "run --config other.toml"] {
+        let mut bot = TestBot::create("ann");
+        bot.stop();
+        bot.write("bot/config.toml", "no-listen = true # by hand");
+        bot.write("other.toml", "no-listen = true");
+        proxy_of_start(&bot, &format!("{line} --proxy {FIRST}"));
+        assert_eq!(
+            proxy_of_start(&bot, &format!("{line} --proxy {OTHER}")),
+            OTHER
+        );
+        assert_eq!(proxy_of_start(&bot, line), FIRST, "{line}");
+
+        bot.run("backup bot.backup");
+        fs::remove_dir_all(bot.path("bot")).unwrap();
+        bot.run("restore bot.backup");
+        assert_eq!(proxy_of_start(&bot, "run"), FIRST, "{line}");
+
+        let saved = fs::read_to_string(bot.path("bot/config.toml")).unwrap();
+        let (_, rest) = saved.split_once('\n').unwrap();
+        assert_eq!(rest, "no-listen = true # by hand");
+        bot.write("bot/config.toml", rest);
+        assert_eq!(proxy_of_start(&bot, line), Value::Null);
+
+        // The unit would not get the variable, and no start has saved this proxy.
+        let mut unit = Process::spawn(bot.command("systemd-unit").env("INTERBOT_PROXY", FIRST));
+        assert_eq!(unit.wait(), Some(2));
+    }
+}
+
+#[test]
+fn failed_first_start_saves_only_the_proxy() {
+    let mut bot = TestBot::new();
+    let saved = |bot: &TestBot| fs::read_to_string(bot.path("bot/config.toml")).unwrap();
+    let create = "create --proxy socks5://127.0.0.1:1 --listen";
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap();
+
+    bot.fails(&format!("{create} {address}"), 1, "in use");
+    assert!(saved(&bot).starts_with("proxy") && !saved(&bot).contains("listen"));
+    bot.start(&format!("{create} 127.0.0.1:0"));
+    assert!(saved(&bot).contains("proxy") && saved(&bot).contains("127.0.0.1:0"));
+}
+
+#[test]
+fn start_that_cannot_save_its_proxy_fails_and_shows_the_line_to_add() {
+    let bot = TestBot::new();
+    bot.run("keygen");
+    bot.write("shared.toml", "");
+    symlink("../shared.toml", bot.path("bot/config.toml")).unwrap();
+    let create = format!("create --proxy socks5://ann:{PASSWORD}@127.0.0.1:1");
+    let line = r#"proxy = "socks5://127.0.0.1:1""#;
+
+    bot.fails(&create, 1, &format!("add the line `{line}` there"));
+    assert!(!bot.path("bot/state").exists());
+    bot.write("shared.toml", line);
+    proxy_of_start(&bot, &create);
+    assert_eq!(
+        fs::read_to_string(bot.path("bot/config.toml")).unwrap(),
+        line
+    );
 }
 
 #[test]

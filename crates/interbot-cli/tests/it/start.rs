@@ -144,6 +144,7 @@ fn each_option_that_is_not_saved_causes_one_warning() {
     for option in [
         "--listen ws://127.0.0.1:0",
         "--no-listen",
+        "--advertise a.example:1",
         "--metrics 127.0.0.1:0",
         "--transports tcp",
         "--tls-cert cert.pem",
