@@ -135,7 +135,7 @@ pub(crate) enum MembershipVerb {
     ///
     /// The bot keeps working in its current community until the other has admitted it. It then
     /// leaves, and restarts. If the move fails, it says why, and keeps its data. To cancel it,
-    /// stop the bot.
+    /// run `interbot stop`. Once the bot is admitted, Ctrl-C and SIGTERM wait for the move.
     ///
     /// Only a community's sole member takes the data along, and not as a reader. If all members
     /// move, the last one therefore does, and an import would count the counters twice. If a member
