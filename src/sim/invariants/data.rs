@@ -293,6 +293,11 @@ impl DataModel {
         value: Option<Json>,
         can_expire: bool,
     ) -> AwaitedResponse {
+        // A node stores a per-author value in its normal form.
+        let value = match slot.author {
+            Some(_) => value.map(Json::normalised),
+            None => value,
+        };
         let history = self.slots.entry(slot.clone()).or_default();
         let id = history.writes.len();
 

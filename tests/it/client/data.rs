@@ -1,7 +1,7 @@
 //! Maps, per-author namespaces, counters and endorsements.
 
 use futures_util::StreamExt;
-use interbot::api::ChangeCause;
+use interbot::api::{ChangeCause, Json};
 use interbot::prelude::*;
 use interbot::sim::Sim;
 use serde::{Deserialize, Serialize};
@@ -381,5 +381,16 @@ fn unread_subscription_lags_without_affecting_other_subscribers() {
                 .starts_with(&format!("{} events", 300 - items.len())),
             "{lag}"
         );
+    });
+}
+
+#[test]
+fn per_author_value_with_unsorted_members_violates_no_invariant() {
+    Sim::run(1, async |sim| {
+        let [ann] = sim.community(["ann"]).await;
+        let value = Json::from_raw(r#"{"b":1,"a":2}"#);
+        let opinions = ann.per_author("opinions");
+        opinions.put("tea", &value).await.expect("written");
+        sim.settle().await;
     });
 }
