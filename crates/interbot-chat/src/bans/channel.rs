@@ -5,7 +5,11 @@
 //!
 //! The *integration* is the program that connects the session to the chat network. It *reports*
 //! each channel with its ban list, and carries out the events that change the list. A listed ban is
-//! *managed* if it was set because of such an event. Only those are ever removed.
+//! *managed* if it was set because of such an event.
+//!
+//! Only a managed ban that is or was *shared* in the bot's present community is ever removed. The
+//! others stem from a community that the bot has moved from, or their endorsements have yet to
+//! arrive. The other bots in the channel would take their removal for an operator's.
 
 use std::collections::BTreeMap;
 
@@ -45,10 +49,20 @@ struct Wanted {
     possible_lifts: Vec<Lift>,
 }
 
+/// Whether the bot's present community has or had a ban of a listed mask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Unchecked,
+    /// The mask is looked up again whenever the shared bans are reloaded.
+    NotFound,
+    ThisCommunity,
+}
+
 #[derive(Debug)]
 struct Listed {
     mask: Mask,
     is_managed: bool,
+    origin: Origin,
     /// `false` while the ban has been requested, but has not been in a report. It is not requested
     /// again, because the report may predate the request, or the server may reject the mask.
     is_confirmed: bool,
@@ -75,21 +89,26 @@ impl BanList {
         let mut old = std::mem::take(&mut self.listed);
 
         // Rebuild the list from the report. Afterwards `old` has the bans that the report lacks. A
-        // ban that stays keeps its `announced_expiry`, or the integration would be told that again.
+        // ban that stays keeps what the session knows about it.
         for entry in &report {
-            if let Ok(mask) = entry.mask.parse::<Mask>() {
-                let key = mask.canonical().to_owned();
-                let announced_expiry = old.remove(&key).and_then(|old| old.announced_expiry);
-                self.listed.insert(
-                    key,
-                    Listed {
-                        mask,
-                        is_managed: entry.managed,
-                        is_confirmed: true,
-                        announced_expiry,
-                    },
-                );
-            }
+            let Ok(mask) = entry.mask.parse::<Mask>() else {
+                continue;
+            };
+            let key = mask.canonical().to_owned();
+            let previous = old.remove(&key);
+            let origin = if self.wanted.contains_key(&key) {
+                Origin::ThisCommunity
+            } else {
+                previous.as_ref().map_or(Origin::Unchecked, |it| it.origin)
+            };
+            let listed = Listed {
+                mask,
+                is_managed: entry.managed,
+                origin,
+                is_confirmed: true,
+                announced_expiry: previous.and_then(|it| it.announced_expiry),
+            };
+            self.listed.insert(key, listed);
         }
         self.other_entries = report.len() - self.listed.len();
 
@@ -124,6 +143,31 @@ impl BanList {
         self.observed_capacity = None;
     }
 
+    /// Returns the managed masks of which no ban in this community is known.
+    pub(crate) fn unexplained(&self) -> impl Iterator<Item = &Mask> {
+        let listed = self.listed.values();
+        listed
+            .filter(|it| it.is_managed && it.origin != Origin::ThisCommunity)
+            .map(|it| &it.mask)
+    }
+
+    /// Returns `true` if a managed mask has never been looked up.
+    pub(crate) fn needs_lookup(&self) -> bool {
+        let mut listed = self.listed.values();
+        listed.any(|it| it.is_managed && it.origin == Origin::Unchecked)
+    }
+
+    /// Accepts the result of looking up an [unexplained](Self::unexplained) mask.
+    pub(crate) fn set_is_shared(&mut self, mask: &Mask, is_shared: bool) {
+        if let Some(listed) = self.listed.get_mut(mask.canonical()) {
+            listed.origin = if is_shared {
+                Origin::ThisCommunity
+            } else {
+                Origin::NotFound
+            };
+        }
+    }
+
     /// Selects this channel's bans from all shared bans, which are ordered by age.
     pub(crate) fn set_shared(&mut self, bans: &[Ban], config: &Config) {
         self.wanted.clear();
@@ -140,6 +184,7 @@ impl BanList {
             if !applies_here {
                 continue;
             }
+            self.set_is_shared(&ban.mask, true);
 
             // Bans with different scopes can have the same mask, which then stays until the last of
             // them expires. An expiry of `None` is permanent. The oldest ban supplies the reason
@@ -202,7 +247,8 @@ impl BanList {
     /// Returns the number of bans that do not fit, once for each time that the list fills up.
     pub(crate) fn take_overflow(&mut self) -> Option<usize> {
         let overflow = self.missing().count();
-        let is_full = overflow > 0 && self.room() == 0 && self.obsolete().next().is_none();
+        let may_get_room = self.obsolete().next().is_some() || self.needs_lookup();
+        let is_full = overflow > 0 && self.room() == 0 && !may_get_room;
         let is_new = is_full && !self.is_overflow_reported;
 
         // A requested ban can still be refused, so the overflow ends only when all are confirmed.
@@ -248,6 +294,7 @@ impl BanList {
             let listed = Listed {
                 mask: ban.mask.clone(),
                 is_managed: true,
+                origin: Origin::ThisCommunity,
                 is_confirmed: false,
                 announced_expiry: Some(ban.expires_at),
             };
@@ -260,7 +307,8 @@ impl BanList {
     fn obsolete(&self) -> impl Iterator<Item = &Mask> {
         let listed = self.listed.iter().take_while(|_| self.channel.apply_bans);
         listed
-            .filter(|(key, it)| it.is_managed && !self.wanted.contains_key(*key))
+            .filter(|(_, it)| it.is_managed && it.origin == Origin::ThisCommunity)
+            .filter(|(key, _)| !self.wanted.contains_key(*key))
             .map(|(_, it)| &it.mask)
     }
 

@@ -307,6 +307,32 @@ impl BanStore {
         })
     }
 
+    /// Returns `true` if enough members endorse `mask` for `channel`, or have done so, that it may
+    /// have been an active ban. Withdrawn and expired endorsements stay in the history.
+    pub(crate) async fn was_shared(&self, mask: &Mask, channel: &str) -> Result<bool, Error> {
+        // Other authors may have lost their votes since, so all count. This bot does only if it is
+        // a voter, because after a move it may endorse the bans of its old community again.
+        let status = self.bot.status().await?.status;
+        let is_voter = status.is_none_or(api::MemberStatus::is_voter);
+        let counts = |author: &BotId| is_voter || *author != self.bot.id();
+
+        for network in [None, Some(&self.config.network)] {
+            for channel in [None, Some(channel)] {
+                let scope = Scope {
+                    network: network.cloned(),
+                    channel: channel.map(String::from),
+                };
+                let history = self.records().history(&ban_id(mask, &scope)).await?;
+                let authors = history.into_iter().flatten().map(|it| it.author.id);
+                let authors: BTreeSet<BotId> = authors.filter(counts).collect();
+                if authors.len() >= self.config.limits.ban_threshold as usize {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Endorses a ban in place of an earlier endorsement, and ends its exemptions.
     pub(crate) async fn endorse(&self, request: BanRequest) -> Result<Ban, Error> {
         let (mut record, expires_at) = self.prepare(request, self.bot.now().await?.wall)?;

@@ -18,7 +18,7 @@ use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
 use super::claim::{CLAIM_TIMEOUT, Outcome, RETENTION, Stage};
 use super::notices::Topic;
 use super::{Chat, Signal};
-use crate::bans::{self, Ban, Objection};
+use crate::bans::{self, Ban, BanStore, Mask, Objection};
 use crate::commands::describe;
 use crate::message::ChannelBan;
 use crate::text;
@@ -149,23 +149,58 @@ impl Chat {
     /// Reads the active bans, and passes them to the channels.
     async fn reload_bans(&self) -> Result<Arc<[Ban]>, Error> {
         let store = self.ban_store();
+        let was_member = self.bot().status().await?.is_member;
+
+        // In this order, a ban that arrives between the two reads does not seem to have ended.
+        let lookups = self.look_up_managed_bans(&store).await?;
         let bans: Arc<[Ban]> = store
             .load("")
             .await?
             .into_iter()
             .filter(|ban| ban.active)
             .collect();
+
+        // A former member reads no bans, but must remove none: the other bots in the channel would
+        // take that for an operator's removal. The bot may have left or returned during the reads.
+        let is_member = was_member && self.bot().status().await?.is_member;
+
         let state = &mut *self.state();
         // If the settings have changed meanwhile, these bans were validated against the old ones
         // and must not be applied. A signal is pending then, which causes another reload.
         if Arc::ptr_eq(&state.config, &store.config) {
+            for (channel, mask, is_shared) in lookups {
+                if let Some(list) = state.channels.get_mut(&channel) {
+                    list.set_is_shared(&mask, is_shared);
+                }
+            }
             for list in state.channels.values_mut() {
                 list.set_shared(&bans, &store.config);
             }
-            state.bans = Some(bans.clone());
+            state.bans = is_member.then(|| bans.clone());
             state.wake_output.raise();
         }
         Ok(bans)
+    }
+
+    /// Finds out whether this community has had the managed bans that this session has not seen
+    /// active. Returns the channel's key, the mask and the answer for each.
+    async fn look_up_managed_bans(
+        &self,
+        store: &BanStore,
+    ) -> Result<Vec<(String, Mask, bool)>, Error> {
+        let mut unexplained = Vec::new();
+        for (key, list) in &self.state().channels {
+            for mask in list.unexplained() {
+                unexplained.push((key.clone(), list.channel.name.clone(), mask.clone()));
+            }
+        }
+
+        let mut lookups = Vec::new();
+        for (key, channel, mask) in unexplained {
+            let is_shared = store.was_shared(&mask, &channel).await?;
+            lookups.push((key, mask, is_shared));
+        }
+        Ok(lookups)
     }
 
     /// Tells the owners about each active ban that this bot has begun to refuse. `refused` has the
@@ -249,12 +284,8 @@ impl Chat {
                 let names: Vec<String> = channels.map(|list| list.channel.name.clone()).collect();
                 (state.bans.clone(), state.config.case_mapping, names)
             };
-            // After a change of the settings there are no bans until the next reload.
+            // A former member has no bans, nor has a bot with new settings until the next reload.
             let Some(bans) = bans else { continue };
-            // The bans of a former member have ended only for itself.
-            if !self.bot().status().await?.is_member {
-                continue;
-            }
 
             let mut has_announced = false;
             for channel in channels {

@@ -73,7 +73,8 @@ struct State {
     config: Arc<Config>,
     /// The channels, by case-folded name.
     channels: BTreeMap<String, BanList>,
-    /// The active bans, or `None` while they have yet to be validated against `config`.
+    /// The active bans, or `None` while they have yet to be validated against `config`, or the bot
+    /// is not a member. No ban list changes meanwhile.
     bans: Option<Arc<[Ban]>>,
     outbox: outbox::Outbox,
     occurrences: claim::Occurrences,
@@ -225,11 +226,12 @@ impl Chat {
                 list
             });
 
-        // The task that watches the bans stores the lifts. It also reports the bans that cannot be
-        // verified, but only while the bot applies bans, so it must run again when that begins.
+        // The task that watches the bans stores the lifts, and looks up managed bans. It also
+        // reports the bans that cannot be verified, but only while the bot applies bans, so it must
+        // run again when that begins.
         let starts_to_apply = channel.apply_bans && !list.channel.apply_bans;
         list.update(channel);
-        if starts_to_apply || !list.unsaved_lifts.is_empty() {
+        if starts_to_apply || !list.unsaved_lifts.is_empty() || list.needs_lookup() {
             state.wake_bans.raise();
         }
         state.wake_output.raise();

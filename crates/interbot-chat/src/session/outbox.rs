@@ -187,8 +187,7 @@ impl State {
 
         // Unpaced events go first and ignore the rate limit. They include the changes of a ban's
         // expiry, which only inform the integration and send nothing to the server. While `bans` is
-        // `None`, the shared bans have not been validated against the current settings, so no ban
-        // list may change.
+        // `None`, no ban list may change.
         if self.outbox.unpaced.is_empty() && self.bans.is_some() {
             self.outbox.unpaced.extend(
                 self.channels

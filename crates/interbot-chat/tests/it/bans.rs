@@ -1,5 +1,7 @@
 //! Shared bans, from their endorsement to a channel's ban list.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use interbot::UnixMillis;
 use interbot::api::{self, InvitedRole};
 use interbot::client::Bot;
@@ -52,6 +54,69 @@ fn report_list(bot: &ChatBot, bans: &[(&str, bool)], max_bans: Option<u32>) {
         .collect();
     channel.max_bans = max_bans;
     bot.chat.update_channel(channel);
+}
+
+/// The ban list of [`CHANNEL`] at the server, with the nicknames that have requested each mask.
+#[derive(Default)]
+struct Server(BTreeMap<String, BTreeSet<String>>);
+
+impl Server {
+    /// For a minute, reports the list to `bots` and carries out their changes. Returns the masks.
+    async fn run(&mut self, sim: &Sim, bots: &[ChatBot]) -> Vec<String> {
+        for _ in 0..60 {
+            for bot in bots {
+                self.report_to(bot);
+            }
+
+            let known: Vec<_> = bots.iter().map(|bot| bot.events().len()).collect();
+            sim.sleep(seconds(1)).await;
+            for (bot, known) in bots.iter().zip(known) {
+                for (_, event) in bot.events().split_off(known) {
+                    self.carry_out(bot, event);
+                }
+            }
+        }
+        self.0.keys().cloned().collect()
+    }
+
+    fn report_to(&self, bot: &ChatBot) {
+        let nick = bot.chat.config().nick;
+        let bans = self.0.iter();
+        let bans = bans.map(|(mask, setters)| (mask.as_str(), setters.contains(&nick)));
+        report_list(bot, &Vec::from_iter(bans), None);
+    }
+
+    fn carry_out(&mut self, bot: &ChatBot, event: Event) {
+        match event {
+            Event::Ban { bans, .. } => {
+                for ban in bans {
+                    let setters = self.0.entry(ban.mask.to_string()).or_default();
+                    setters.insert(bot.chat.config().nick);
+                }
+            }
+            Event::Unban { masks, .. } => {
+                for mask in masks {
+                    self.0.remove(mask.as_str());
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Admits or readmits the bot `name` as a learner, with a session under the nickname `potbot`.
+async fn admit_potbot(sim: &Sim, voters: &[ChatBot], name: &str) -> ChatBot {
+    let invitation = voters[0].bot.invite_as(InvitedRole::Learner).await.unwrap();
+    let learner = ChatBot::open(sim, &sim.join(name, invitation).await, "potbot");
+    sim.sleep(seconds(10)).await;
+
+    // The inviter may have voted already, but an invitation is no vote for a former member.
+    let progress = learner.bot.status().await.unwrap().joining.unwrap();
+    let proposal = progress.proposal.unwrap();
+    for voter in voters {
+        voter.bot.vote(proposal, api::Choice::Yes).detach();
+    }
+    learner
 }
 
 fn many_bans(count: usize, reason: &str) -> Vec<BanRequest> {
@@ -525,7 +590,11 @@ fn lifted_ban_stays_lifted_after_a_restart_until_the_owner_repeats_it_or_it_ends
 fn only_managed_bans_are_removed_and_operators_are_not_fought() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
-        endorse(&sim, &bots, &["troll!*@*"]).await;
+        endorse(&sim, &bots, &["troll!*@*", "stale!*@*", "local!*@*"]).await;
+        for mask in ["stale", "local"] {
+            bots[1].command(&format!("ban remove {mask}")).await;
+        }
+        sim.sleep(seconds(60)).await;
         let known = bots[0].events().len();
         report_list(
             &bots[0],
@@ -558,38 +627,117 @@ fn only_managed_bans_are_removed_and_operators_are_not_fought() {
 }
 
 #[test]
-fn former_member_removes_its_bans_and_sets_none_again() {
-    for is_removed in [false, true] {
+fn ban_that_has_ended_between_two_sessions_is_removed() {
+    for (ban, ending) in [
+        ("!ban add troll spam", "ban remove troll"),
+        ("!ban add troll permanent here spam", "ban remove troll"),
+        ("!ban add troll spam", "resign"),
+        ("!ban add troll spam", "leave"),
+        ("!ban add troll 1h spam", "status"),
+    ] {
         Sim::run(1, async |sim| {
             let bots = community(&sim, NAMES).await;
-            let former = &bots[2];
-            endorse(&sim, &bots[..2], &["troll!*@*"]).await;
-            report_list(former, &[("troll!*@*", true)], None);
-            assert_eq!(former.banned(), ["troll!*@*"]);
-
-            if is_removed {
-                bots[0].command("remove potbot").await;
-                bots[1].command("remove potbot").await;
-            } else {
-                former.command("leave").await;
-            }
-            sim.sleep(seconds(60)).await;
-            assert_eq!(former.banned(), NONE);
+            let command = Message::in_channel(CHANNEL, "olga", ban).with_role(Role::Owner);
+            broadcast(&sim, &bots[..2], command, seconds(10)).await;
             assert_eq!(bots[0].banned(), ["troll!*@*"]);
-            assert!(!former.texts().concat().contains("has ended"));
-
-            sim.crash(&former.bot);
-            let former = ChatBot::open(&sim, &sim.restart(&former.bot).await, "potbot");
+            bots[1].command(ending).await;
             sim.sleep(seconds(60)).await;
-            assert_eq!(former.banned(), NONE);
-            for command in ["bans", "ban remove troll"] {
-                assert_eq!(
-                    former.command(command).await,
-                    "This bot is not a member, so it sets no shared bans."
-                );
-            }
+            sim.fast_forward(DAY).await;
+
+            // The list is full, but the owners need not make room.
+            let bot = ChatBot::open(&sim, &sim.restart(&bots[0].bot).await, "teabot");
+            bot.chat.leave_channel(CHANNEL);
+            endorse(&sim, &[bot.clone(), bots[2].clone()], &["next"]).await;
+            report_list(&bot, &[("troll!*@*", true)], Some(1));
+            sim.sleep(seconds(10)).await;
+            assert_eq!(bot.banned(), ["next!*@*"], "{ban}, {ending}");
+            assert!(!bot.notices().concat().contains("is full"));
         });
     }
+}
+
+#[test]
+fn bot_that_has_gone_neither_sets_nor_removes_the_bans_until_it_returns() {
+    for way_out in ["leave", "removal", "move"] {
+        for is_alone in [true, false] {
+            Sim::run(1, async |sim| go_and_return(&sim, way_out, is_alone).await);
+        }
+    }
+}
+
+/// Lets potbot go, restart and return, in a channel with teabot unless it `is_alone`.
+async fn go_and_return(sim: &Sim, way_out: &str, is_alone: bool) {
+    let [ended, kept, later] = ["ended!*@*", "kept!*@*", "later!*@*"];
+    let [teabot, mugbot, mut potbot] = community(sim, NAMES).await;
+    let voters = [teabot.clone(), mugbot];
+    let mut server = Server::default();
+    let mut expect = async |potbot: &ChatBot, step: &str, masks: &[&str]| {
+        let bots = [potbot.clone(), teabot.clone()];
+        let present = if is_alone { &bots[..1] } else { &bots };
+        let listed = server.run(sim, present).await;
+        assert_eq!(listed, masks, "{way_out}, alone: {is_alone}, {step}");
+    };
+    let endorse = async |bots: &[ChatBot], mask: &str| {
+        for bot in bots {
+            bot.chat.ban(BanRequest::new(mask, "spam")).await.unwrap();
+        }
+    };
+    endorse(&voters, ended).await;
+    endorse(&voters, kept).await;
+    expect(&potbot, "as a member", &[ended, kept]).await;
+
+    if way_out == "removal" {
+        for voter in &voters {
+            let command = Message::private("olga", "remove potbot").with_role(Role::Owner);
+            voter.chat.handle_message(command);
+        }
+    } else {
+        potbot.bot.leave().detach();
+    }
+    expect(&potbot, "as a former member", &[ended, kept]).await;
+    assert!(!potbot.texts().concat().contains("has ended"));
+    for command in ["bans", "ban remove kept"] {
+        assert_eq!(
+            potbot.command(command).await,
+            "This bot is not a member, so it sets no shared bans."
+        );
+    }
+
+    if way_out == "move" {
+        // A move replaces the bot's state, but the integration still reports the bans as managed.
+        sim.stop(&potbot.bot).await;
+        let others = community(sim, ["cupbot", "jugbot"]).await;
+        potbot = admit_potbot(sim, &others, "moved").await;
+        endorse(&others, "new").await;
+        expect(&potbot, "after the move", &[ended, kept, "new!*@*"]).await;
+
+        // The new community's bans end as usual. One that is only proposed there is not its ban.
+        let new = "new".parse().unwrap();
+        others[0].chat.unban(&new, None).await.unwrap();
+        endorse(&[potbot.clone(), others[0].clone()], kept).await;
+        expect(&potbot, "in the new community", &[ended, kept]).await;
+    }
+
+    potbot = ChatBot::open(sim, &sim.restart(&potbot.bot).await, "potbot");
+    expect(&potbot, "after a restart", &[ended, kept]).await;
+
+    // Only a member follows the community's changes.
+    let mask = ended.parse().unwrap();
+    voters[1].chat.unban(&mask, None).await.unwrap();
+    endorse(&voters, later).await;
+    let masks = if is_alone {
+        [ended, kept]
+    } else {
+        [kept, later]
+    };
+    expect(&potbot, "after changes", &masks).await;
+
+    // A bot that moves back has no data at first.
+    sim.stop(&potbot.bot).await;
+    let name = if way_out == "move" { "back" } else { "potbot" };
+    potbot = admit_potbot(sim, &voters, name).await;
+    expect(&potbot, "after the return", &[kept, later]).await;
+    assert!(!teabot.notices().concat().contains("An operator"));
 }
 
 #[test]
@@ -597,26 +745,15 @@ fn exemption_still_applies_when_a_former_member_returns() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
         endorse(&sim, &bots, &["guest!*@*", "troll!*@*"]).await;
-        let admit = async |voters: &[ChatBot]| {
-            let invitation = bots[0].bot.invite_as(InvitedRole::Learner).await.unwrap();
-            let learner = ChatBot::open(&sim, &sim.join("potbot", invitation).await, "potbot");
-            sim.sleep(seconds(10)).await;
-            let progress = learner.bot.status().await.unwrap().joining.unwrap();
-            let proposal = progress.proposal.unwrap();
-            for voter in voters {
-                voter.bot.vote(proposal, api::Choice::Yes).await.unwrap();
-            }
-            sim.sleep(seconds(60)).await;
-            learner
-        };
-
-        let learner = admit(&bots[1..]).await;
+        let learner = admit_potbot(&sim, &bots, "potbot").await;
+        sim.sleep(seconds(60)).await;
         learner.command("ban remove guest").await;
         learner.command("leave").await;
         sim.sleep(seconds(60)).await;
         assert!(learner.chat.bans().await.unwrap().is_empty());
 
-        // An invitation is no vote for a former member.
-        assert_eq!(admit(&bots).await.banned(), ["troll!*@*"]);
+        let learner = admit_potbot(&sim, &bots, "potbot").await;
+        sim.sleep(seconds(60)).await;
+        assert_eq!(learner.banned(), ["troll!*@*"]);
     });
 }
