@@ -58,10 +58,9 @@ pub(crate) async fn execute(
             format!("Forgot `{key}`.{}", replaced(chat, Some(old)))
         }
         Command::History(key) => history(chat, message, &key).await?,
-        Command::Undo { key, version } => match facts.undo(&key, version, nick).await? {
-            Some(fact) => format!("Restored `{key}` to {}.", quote(&fact)),
-            None => format!("`{key}` is forgotten again."),
-        },
+        Command::Undo { key, version } => {
+            describe_undo(&key, facts.undo(&key, version, nick).await?)
+        }
         Command::Search(query) => search(&facts, &query).await?,
         Command::Lock(key) => lock(chat, &facts, &key, nick).await?,
         Command::Unlock(key) => {
@@ -145,6 +144,14 @@ pub(crate) async fn execute(
         }
     };
     Ok(text.into())
+}
+
+/// Confirms that an undo has `restored` a factoid or, if that is `None`, its absence.
+pub(crate) fn describe_undo(key: &Key, restored: Option<Fact>) -> String {
+    match restored {
+        Some(fact) => format!("Restored `{key}` to {}.", quote(&fact)),
+        None => format!("`{key}` is forgotten again."),
+    }
 }
 
 /// Makes `key` an alias of the factoid that `target` resolves to.

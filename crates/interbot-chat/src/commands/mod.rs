@@ -10,7 +10,7 @@ mod parse;
 
 use interbot::api::{Error, ErrorKind};
 
-pub(crate) use execute::{REVERT_PERIOD, execute};
+pub(crate) use execute::{REVERT_PERIOD, describe_undo, execute};
 pub(crate) use parse::Command;
 
 use crate::config::Config;

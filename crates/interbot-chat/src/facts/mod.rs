@@ -189,7 +189,7 @@ impl Facts {
     }
 
     /// Like [`get`](Self::get), but returns a forgotten factoid too.
-    async fn stored(&self, key: &Key) -> Result<Option<Fact>, Error> {
+    pub(crate) async fn stored(&self, key: &Key) -> Result<Option<Fact>, Error> {
         match self.map.get(&self.scope.stored(key)).await {
             Err(error) if error.kind == ErrorKind::InvalidValue => Ok(None),
             fact => Ok(fact?.and_then(|fact| fact.validated(key.folded()))),
@@ -301,6 +301,25 @@ impl Facts {
         by: &str,
     ) -> Result<Option<Fact>, Error> {
         let fact = self.undo_target(key, version).await?;
+        self.restore(key, fact.clone(), by).await?;
+        Ok(fact)
+    }
+
+    /// Like [`undo`](Self::undo), but fails unless the [stored](Self::stored) factoid is still the
+    /// one that the user has `seen`.
+    pub(crate) async fn undo_unless_changed(
+        &self,
+        key: &Key,
+        version: Option<usize>,
+        seen: Option<Fact>,
+        by: &str,
+    ) -> Result<Option<Fact>, Error> {
+        let fact = self.undo_target(key, version).await?;
+        if self.stored(key).await? != seen {
+            let message = format!("`{key}` has just been changed again, so nothing was undone");
+            let hint = "`history KEY` lists the versions";
+            return Err(Error::new(ErrorKind::InvalidState, message).with_hint(hint));
+        }
         self.restore(key, fact.clone(), by).await?;
         Ok(fact)
     }

@@ -11,7 +11,7 @@ use interbot::api::{Error, MemberStatus};
 use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, HEAD_START, MessageTask, Stage, Task};
 use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
-use crate::facts::{Confidence, FactVersion, Revert};
+use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
 use crate::message::Message;
 
 /// The head start of each [`Rank`] over the next. Three of these are shorter than the delay of an
@@ -30,6 +30,13 @@ enum Rank {
 /// A command that is ready to be claimed and executed.
 pub(super) enum Prepared {
     Command(Command),
+    /// An undo, with the factoid as it was before the wait and the claim. A user may correct it
+    /// meanwhile, and undoing that would bring the vandalism back.
+    Undo {
+        key: Key,
+        version: Option<usize>,
+        seen: Option<Fact>,
+    },
     /// A revert in which the other bots of the channel take part.
     SharedRevert {
         user: String,
@@ -41,13 +48,18 @@ impl Prepared {
     pub(super) fn has_effect(&self) -> bool {
         match self {
             Self::Command(command) => command.has_effect(),
-            Self::SharedRevert { .. } => true,
+            Self::Undo { .. } | Self::SharedRevert { .. } => true,
         }
     }
 
     pub(super) async fn execute(self, chat: &Chat, message: &Message) -> Result<Reply, Error> {
         match self {
             Self::Command(command) => commands::execute(chat, message, command).await,
+            Self::Undo { key, version, seen } => {
+                let facts = chat.facts(message);
+                let undo = facts.undo_unless_changed(&key, version, seen, &message.nick);
+                Ok(commands::describe_undo(&key, undo.await?).into())
+            }
             Self::SharedRevert { user, revert } => {
                 chat.restore_in_rounds(&revert).await?;
                 Ok(describe::revert(&user, &revert.finish().await?).into())
@@ -76,6 +88,7 @@ impl Chat {
                 self.wait_for_turn(self.rank(&history)).await?;
             }
             Command::Undo { key, version } => {
+                let seen = facts.stored(key).await?;
                 facts.undo_target(key, *version).await?;
                 let history = facts.history(key).await?;
                 let rank = match version {
@@ -85,6 +98,12 @@ impl Chat {
                     None => Rank::Third,
                 };
                 self.wait_for_turn(rank).await?;
+
+                return Ok(Prepared::Undo {
+                    key: key.clone(),
+                    version: *version,
+                    seen,
+                });
             }
             // No bot need have the versions of all factoids, so each restores what it can. Only the
             // claim's winner forgets the rest, and answers.

@@ -105,6 +105,31 @@ fn any_bot_with_the_earlier_version_stands_in_for_the_one_that_stored_the_change
 }
 
 #[test]
+fn undo_that_waits_does_not_reverse_a_correction() {
+    for command in ["!undo tea", "!undo tea #2"] {
+        // The correction arrives during the wait for better versions, the claim, or after both.
+        for delay_ms in (100..=2_000).step_by(100) {
+            Sim::run(1, async |sim| {
+                let [absent, present] = community(&sim, ["absent", "present"]).await;
+                vandalise(&absent, "tea").await;
+                let correct = async {
+                    sim.sleep(Duration::from_millis(delay_ms)).await;
+                    let key = "tea".parse().unwrap();
+                    let facts = Facts::new(&present.bot);
+                    facts.learn(&key, "better", "ann").await.unwrap();
+                };
+                let bots = [&present];
+                let undo = say_in_turn(&sim, &bots, "dan", command);
+                let (answers, ()) = futures_util::future::join(undo, correct).await;
+
+                assert_eq!(answers.len(), 1, "{answers:?}");
+                assert_eq!(text(&absent, "tea").await, "better", "{delay_ms} ms");
+            });
+        }
+    }
+}
+
+#[test]
 fn history_comes_from_the_bot_with_more_versions() {
     Sim::run(1, async |sim| {
         let [old, new] = old_and_new_bot(&sim).await;
