@@ -64,7 +64,8 @@ request_types! {
     /// `invocation`, and each must be answered with `respond`.
     ///
     /// The registration lasts as long as the subscription. It replaces an earlier one with the same
-    /// name, whose subscription then ends.
+    /// name, whose subscription then ends. While this bot is a reader, no other member sees the
+    /// command or can call it.
     pub struct RegisterCommand {
         /// The name of the command.
         pub name: String,

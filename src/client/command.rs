@@ -137,6 +137,7 @@ impl<A, R> fmt::Debug for Command<A, R> {
 impl Bot {
     /// Serves a command until it is [unregistered](Self::unregister) or the bot stops. The command
     /// and its allow list take effect together, in place of any earlier command with that name.
+    /// While this bot is a reader, no other member sees the command or can call it.
     ///
     /// Each call runs at most once, in a task of its own. If the handler returns an error or
     /// panics, the caller gets [`ErrorKind::CommandFailed`]. If it still runs when the call's timeout

@@ -51,7 +51,6 @@ impl Handlers {
         params: api::RegisterCommand,
     ) -> Result<Reply, Error> {
         let name = CommandName::new(&params.name)?;
-        cx.refuse_reader()?;
         cx.core
             .register_command(name.clone(), &params.help, params.allow)?;
         if let Some(replaced) = self.subscriptions.insert(name, id) {

@@ -191,15 +191,7 @@ impl Application {
             async move { Ok(serial) }
         };
 
-        // A reader cannot offer commands, but it may be promoted.
-        while bot
-            .register(ECHO.allow_readers(), echo.clone())
-            .await
-            .is_err()
-        {
-            bot.sleep(20 * SECOND).await?;
-        }
-        Ok(())
+        bot.register(ECHO.allow_readers(), echo).await
     }
 
     async fn read_messages(self, bot: Bot) -> Result<(), Error> {

@@ -12,7 +12,9 @@ use std::time::Duration;
 use futures_channel::mpsc::{self, Receiver, Sender};
 use futures_util::StreamExt;
 use interbot::BotId;
-use interbot::api::{self, Allow, Error, ErrorKind, Invocation, Json, NamedBot, Presence};
+use interbot::api::{
+    self, Allow, Error, ErrorKind, Invocation, Json, MemberStatus, NamedBot, Presence,
+};
 use interbot::client::Command;
 use serde::{Deserialize, Serialize};
 
@@ -144,7 +146,7 @@ impl Chat {
     }
 
     /// Serves the offers of the current settings. `changes` signals new settings, and changes of
-    /// this bot's membership, after which a failed registration may succeed.
+    /// this bot's membership, after which it may be allowed to offer commands.
     pub(super) async fn serve_offers(self, mut changes: Receiver<()>) -> Result<(), Error> {
         let mut reported = Vec::new();
         loop {
@@ -157,7 +159,11 @@ impl Chat {
             }
             reported = refusals;
 
-            if !names.is_empty() {
+            // A reader could register its offers, but nobody could call them.
+            let is_reader = self.bot().status().await?.status == Some(MemberStatus::Reader);
+            if is_reader && !names.is_empty() {
+                self.notify_owners("This bot offers no commands: this bot is a reader.");
+            } else if !names.is_empty() {
                 // Even readers may call, because a call has no more authority than a stranger's
                 // private message.
                 let request = api::RegisterCommand::new(endpoint(&config.network))

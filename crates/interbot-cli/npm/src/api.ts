@@ -399,7 +399,8 @@ export class Api {
    * `invocation`, and each must be answered with `respond`.
    *
    * The registration lasts as long as the subscription. It replaces an earlier one with the
-   * same name, whose subscription then ends.
+   * same name, whose subscription then ends. While this bot is a reader, no other member sees
+   * the command or can call it.
    */
   registerCommand(params: types.RegisterCommandParams): Subscription<types.Event> {
     return this.#client.subscribe("register_command", params);

@@ -1062,7 +1062,8 @@ class Api:
         `invocation`, and each must be answered with `respond`.
 
         The registration lasts as long as the subscription. It replaces an earlier one with
-        the same name, whose subscription then ends.
+        the same name, whose subscription then ends. While this bot is a reader, no other
+        member sees the command or can call it.
 
         Args:
             name: The name of the command.

@@ -103,11 +103,8 @@ fn requests_of_writers() -> [Request; 10] {
 fn reader_is_refused_every_write() {
     let mut hosts = Hosts::with_bob_as(InvitedRole::Reader);
     hosts.assert_all_fail(BOB, PermissionDenied, &requests_of_writers());
-    let others = requests![
-        api::CompleteClaim::new("jobs", "tea"),
-        api::RegisterCommand::new("echo")
-    ];
-    hosts.assert_all_fail(BOB, PermissionDenied, &others);
+    let complete = api::CompleteClaim::new("jobs", "tea");
+    assert_eq!(hosts.error(BOB, complete).kind, PermissionDenied);
     hosts.ok(BOB, api::Invite::new().with_role(InvitedRole::Rejoin));
 }
 

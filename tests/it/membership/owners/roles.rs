@@ -1,5 +1,8 @@
 //! Readers (M-64), the default role, and the warning about two voters.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use super::*;
 
 #[test]
@@ -36,7 +39,6 @@ fn reader_receives_everything_and_is_refused_every_write() {
             rita.send("ann", "hello").await.err(),
             rita.claim("tasks", "one", MINUTE).await.err(),
             rita.invite().await.err(),
-            rita.register(OP, async |_, ()| Ok(())).await.err(),
         ] {
             let error = error.expect("the request fails");
             assert_eq!(error.kind, ErrorKind::PermissionDenied);
@@ -83,6 +85,35 @@ fn reader_calls_only_the_commands_that_allow_it() {
             serve(&ann, command).await;
             rita.call(OP, ()).on(ann.id()).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn command_that_a_reader_has_registered_runs_only_after_its_promotion() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, &ann, "bob", InvitedRole::Learner).await;
+        let rita = admit(&sim, &ann, "rita", InvitedRole::Reader).await;
+        let runs = Arc::new(AtomicU32::new(0));
+        let counter = runs.clone();
+        let handler = move |_, ()| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            async { Ok(()) }
+        };
+        rita.register(OP, handler).await.unwrap();
+        serve(&bob, OP).await;
+        sim.settle().await;
+
+        // A call to all members reaches the reader too.
+        assert_eq!(ann.member("rita").await.unwrap().commands, []);
+        assert_eq!(ann.call_all(OP, ()).await.unwrap().len(), 1);
+        sim.settle().await;
+        assert_eq!(runs.load(Ordering::Relaxed), 0);
+
+        propose(&sim, &ann, set_role(&rita, MemberRole::Learner)).await;
+        sim.settle().await;
+        assert_eq!(ann.call_all(OP, ()).await.unwrap().len(), 2);
+        assert_eq!(runs.load(Ordering::Relaxed), 1);
     });
 }
 
