@@ -9,7 +9,7 @@ use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -342,7 +342,7 @@ type MemberResult<R> = (NamedBot, Result<R, Error>);
 /// A call of all other members. Created by [`Bot::call_all`].
 ///
 /// Awaiting it returns each member with its result, once all that were online have responded or
-/// timed out.
+/// timed out. It fails with [`ErrorKind::Stopped`] if this bot stops first.
 #[derive(Debug)]
 #[must_use = "nothing is called until this is awaited"]
 pub struct CallAllBuilder<R>(CallBuilder<R>);
@@ -355,7 +355,7 @@ impl<R: DeserializeOwned + Send + 'static> CallAllBuilder<R> {
 
     /// Makes the call, and yields each member's result as it arrives. An error outside of a pair
     /// means that the call could not be made, or that results were dropped because they were not
-    /// read.
+    /// read. Like every stream, it ends early if this bot stops.
     pub fn stream(self) -> impl Stream<Item = Result<MemberResult<R>, Error>> + Send + Unpin {
         let results: BoxStream<'static, _> = match self.0.request {
             Ok(api::Call {
@@ -401,6 +401,17 @@ impl<R: DeserializeOwned + Send + 'static> IntoFuture for CallAllBuilder<R> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(futures_util::TryStreamExt::try_collect(self.stream()))
+        let bot = self.0.bot.clone();
+        let results = self.stream().try_collect();
+        Box::pin(async move {
+            let results = results.await?;
+
+            // The stream also ends when the bot stops, and results may then be missing. A stopped
+            // bot fails every request, whereas a busy one is still running.
+            match bot.now().await {
+                Err(error) if error.kind != ErrorKind::Busy => Err(error),
+                _ => Ok(results),
+            }
+        })
     }
 }

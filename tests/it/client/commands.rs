@@ -131,6 +131,22 @@ fn call_all_with_crashed_member_returns_results_and_reports_it_offline() {
 }
 
 #[test]
+fn call_all_fails_if_the_caller_stops_before_all_have_answered() {
+    Sim::run(4, async |sim| {
+        let [ann, bob, cat] = sim.community(["ann", "bob", "cat"]).await;
+        bob.register(DOUBLE, double).await.expect("registered");
+        let hang = |_, _| std::future::pending();
+        cat.register(DOUBLE, hang).await.expect("registered");
+        sim.settle().await;
+
+        let results = ann.call_all(DOUBLE, 4).into_future();
+        sim.sleep(seconds(10)).await;
+        ann.stop().await.expect("stopped");
+        assert_eq!(kind(results.await), ErrorKind::Stopped);
+    });
+}
+
+#[test]
 fn topic_with_wildcard_receives_matching_posts_and_survives_wrong_type() {
     Sim::run(5, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;
