@@ -143,9 +143,32 @@ impl Bot {
     /// panics, the caller gets [`ErrorKind::CommandFailed`]. If it still runs when the call's timeout
     /// has passed, its future is dropped. A caller that gives up earlier does not tell the callee.
     ///
+    /// Dropping the returned future does not cancel the registration.
+    ///
     /// # Errors
     ///
     /// Returns an error if the name is invalid, or if this bot has too many commands.
+    ///
+    /// # Examples
+    ///
+    /// Calls run concurrently, so the handler's future cannot borrow from the handler, as that of
+    /// an `async move` closure would. Clone the state for each call:
+    ///
+    /// ```
+    /// use interbot::prelude::*;
+    ///
+    /// const WHAT: Command<String, Option<String>> = Command::new("what");
+    ///
+    /// async fn serve(bot: &Bot) -> Result<(), Error> {
+    ///     // An ordinary handle in a handler would keep the bot running until `stop`.
+    ///     let facts = bot.detached().map::<String>("facts");
+    ///     let handler = move |_caller, key: String| {
+    ///         let facts = facts.clone();
+    ///         async move { Ok(facts.get(&key).await?) }
+    ///     };
+    ///     bot.register(WHAT, handler).await
+    /// }
+    /// ```
     pub fn register<A, R, F, T>(&self, command: Command<A, R>, handler: F) -> Pending<()>
     where
         A: DeserializeOwned + 'static,
@@ -205,6 +228,9 @@ impl Bot {
     ///
     /// Unless [`on`](CallBuilder::on) names the callee, it is any other online member that has
     /// registered the command, or this bot if there is no other.
+    ///
+    /// At most 256 calls can be open, and a dropped one stays open until its result or its timeout.
+    /// So give up with [`timeout`](CallBuilder::timeout), and not by dropping the future.
     ///
     /// # Errors
     ///

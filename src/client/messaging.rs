@@ -51,8 +51,8 @@ impl Bot {
     /// Subscribes to the direct messages for this bot, starting with the unacknowledged ones.
     ///
     /// Delivery is at least once, until [`acknowledge`](Self::acknowledge) is called. A message of
-    /// the wrong type is reported as an error, and stays unacknowledged. To receive messages of any
-    /// type, use [`Json`] as `T`.
+    /// the wrong type is reported as an error, and stays unacknowledged. After 100 of them, that
+    /// sender's further messages wait. To receive messages of any type, use [`Json`] as `T`.
     pub fn inbox<T: DeserializeOwned>(&self) -> Subscription<Message<T>> {
         self.stream(api::Inbox {}, |decoder, event| match event {
             Event::Message(message) => Some(decode_message(decoder, message)),

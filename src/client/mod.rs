@@ -288,7 +288,8 @@ impl Bot {
     /// Stops the bot, and waits until its state is durable and the host has released its resources.
     ///
     /// The bot first spends up to five seconds on running commands and on sending what it has
-    /// queued.
+    /// queued. A command's handler that awaits this thus waits for itself, and its caller gets no
+    /// result. It should [`spawn`](Self::spawn) the stop instead.
     ///
     /// # Errors
     ///

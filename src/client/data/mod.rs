@@ -258,6 +258,9 @@ macro_rules! value_handle {
             /// The write is not atomic. An entry that cannot be written is listed in the report,
             /// and does not affect the others.
             ///
+            /// In a spawned task, pass a `Vec`. The compiler cannot prove that the future is `Send`
+            /// if it holds an iterator with a closure, such as `rows.iter().map(..)`.
+            ///
             /// # Errors
             ///
             /// Returns an error if this bot cannot write at all.

@@ -398,7 +398,8 @@ impl fmt::Debug for Chat {
 /// The session makes progress only while the stream is polled. An answer counts as given when the
 /// event after its last line is requested or, with [`Config::ping`], a second after
 /// [`Chat::handle_sent`]. Dropping the stream ends the session, and passes the messages that this
-/// bot has not answered yet to the other bots.
+/// bot has not answered yet to the other bots. Without `ping`, an answer whose last line was just
+/// returned then counts as given, even if sending it has failed.
 #[must_use = "the session does nothing unless its events are read"]
 pub struct Events {
     chat: Chat,

@@ -352,6 +352,7 @@ impl Builder {
     }
 
     /// Starts the bot in a task of the current tokio runtime, which needs I/O and time enabled.
+    /// The bot ignores `tokio::time::pause`, so use `interbot::sim` for tests in virtual time.
     ///
     /// The future completes when the stored state is loaded, and a new community, member list or
     /// application is durable. A new member is not admitted yet at that point; see [`Bot::ready`].
