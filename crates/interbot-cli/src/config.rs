@@ -273,13 +273,15 @@ impl Settings {
         // The default listener follows from other settings, which are reported themselves.
         let listens_elsewhere = self.listen().ok() != other.listen().ok();
         let has_listen = !self.no_listen && !self.listen.is_empty();
+        // An owner may keep the proxy's password out of the file, and this form omits it.
+        let proxy = |it: &Self| Some(it.proxy.as_ref()?.parse::<Proxy>().ok()?.to_string());
         [
             ("listen", has_listen && listens_elsewhere),
             ("no-listen", self.no_listen && listens_elsewhere),
             ("advertise", self.advertise != other.advertise),
             ("tls-cert", self.tls_cert != other.tls_cert),
             ("tls-key", self.tls_key != other.tls_key),
-            ("proxy", self.proxy != other.proxy),
+            ("proxy", proxy(self) != proxy(other)),
             ("transports", self.transports != other.transports),
             ("serve-relay", self.serve_relay != other.serve_relay),
             ("relay", self.relay != other.relay),

@@ -211,7 +211,11 @@ fn start_that_cannot_save_its_proxy_fails_and_shows_the_line_to_add() {
     bot.fails(&create, 1, &format!("add the line `{line}` there"));
     assert!(!bot.path("bot/state").exists());
     bot.write("shared.toml", line);
-    proxy_of_start(&bot, &create);
+    let mut process = bot.spawn(&create);
+    bot.run("ready --timeout 90s");
+    bot.run("stop");
+    process.wait();
+    assert!(!process.stderr().contains("applies to this start only"));
     assert_eq!(
         fs::read_to_string(bot.path("bot/config.toml")).unwrap(),
         line
