@@ -316,6 +316,9 @@ impl BanStore {
         let is_voter = status.is_none_or(api::MemberStatus::is_voter);
         let counts = |author: &BotId| is_voter || *author != self.bot.id();
 
+        // The threshold may have been raised since.
+        let threshold = self.config.limits.ban_threshold.min(2) as usize;
+
         for network in [None, Some(&self.config.network)] {
             for channel in [None, Some(channel)] {
                 let scope = Scope {
@@ -325,7 +328,7 @@ impl BanStore {
                 let history = self.records().history(&ban_id(mask, &scope)).await?;
                 let authors = history.into_iter().flatten().map(|it| it.author.id);
                 let authors: BTreeSet<BotId> = authors.filter(counts).collect();
-                if authors.len() >= self.config.limits.ban_threshold as usize {
+                if authors.len() >= threshold {
                     return Ok(true);
                 }
             }

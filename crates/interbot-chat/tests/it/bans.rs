@@ -657,6 +657,21 @@ fn ban_that_has_ended_between_two_sessions_is_removed() {
 }
 
 #[test]
+fn ban_is_removed_if_the_threshold_is_raised_between_two_sessions() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        endorse(&sim, &bots[..2], &["troll"]).await;
+
+        let bot = ChatBot::open(&sim, &sim.restart(&bots[0].bot).await, "teabot");
+        bot.reconfigure(|config| config.limits.ban_threshold = 3);
+        report_list(&bot, &[("troll!*@*", true)], None);
+        sim.sleep(seconds(10)).await;
+        let is_unban = |(_, event): &(_, Event)| matches!(event, Event::Unban { .. });
+        assert!(bot.events().iter().any(is_unban));
+    });
+}
+
+#[test]
 fn bot_that_has_gone_neither_sets_nor_removes_the_bans_until_it_returns() {
     for way_out in ["leave", "removal", "move"] {
         for is_alone in [true, false] {
