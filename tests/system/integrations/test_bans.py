@@ -47,35 +47,41 @@ def start_as_operator(server, kind, **options):
 @pytest.mark.parametrize("kind", KINDS)
 def test_channel_follows_the_safe_shared_bans(testbed, server, kind):
     ann, voters = server.ann, Voters(testbed)
-    forever, decades, month, manual = [f"*!*@{host}.example" for host in ("a", "B", "c", "d")]
+    forever, decades, month, manual, gone = [f"*!*@{host}.example" for host in "aBcde"]
     voters.ban(forever, days=999_999_999)
     voters.ban(decades, days=80 * 365)
     voters.ban(month, days=30)
+    voters.ban(gone)
     voters.ban("*!*ann@*")
     voters.ban("bot!~bot@127.0.0.0/24")
     voters.ban(manual)
     ann.send(f"MODE {CHANNEL} +b {manual}")
     start_as_operator(server, kind)
-    until(lambda: ann.bans() == {forever, decades, month, manual})
+    until(lambda: ann.bans() == {forever, decades, month, manual, gone})
 
     # An operator overrules the community, and the operator's own ban outlasts the shared one.
     time.sleep(3)
     ann.send(f"MODE {CHANNEL} -b {decades}")
     voters.unban(manual)
     voters.unban(forever)
-    until(lambda: ann.bans() == {month, manual})
+    until(lambda: ann.bans() == {month, manual, gone})
     ann.expect(contains="ended", nick="bot", target=CHANNEL)
     time.sleep(QUIET_PERIOD)
-    assert ann.bans() == {month, manual}
+    assert ann.bans() == {month, manual, gone}
 
-    # The bot removes a ban that has ended while it was down, and remembers the lifted one.
+    # The bot removes a ban that has ended while it was down, and remembers the lifted one. It
+    # does not restore an ended ban that somebody else has removed, not even for a moment.
     testbed.processes["bot"].send_signal(signal.SIGTERM)
     testbed.processes["bot"].wait()
     voters.unban(month)
+    voters.unban(gone)
+    since = len(ann.lines)
+    ann.send(f"MODE {CHANNEL} -b {gone}")
     start_as_operator(server, kind)
     until(lambda: month not in ann.bans())
     time.sleep(QUIET_PERIOD)
     assert ann.bans() == {manual}
+    assert not ann.find(since, gone, nick="bot", command="MODE")
     assert not ann.find(command="KICK")
 
 

@@ -46,9 +46,12 @@ def test_operators_stored_ban_outlasts_a_shared_ban_of_the_same_mask(testbed, se
     ann, voters, mask = server.ann, Voters(testbed), "*!*@spam.example"
     stored = f"""
         utimer 1 {{ newchanban {CHANNEL} {mask} ann spam 0 }}
-        bind msg n creators creators
-        proc creators {{nick args}} {{
-            putserv "NOTICE $nick :by [lmap ban [banlist {CHANNEL}] {{ lindex $ban 5 }}]"
+        bind msg n records records
+        proc records {{nick args}} {{
+            foreach ban [banlist {CHANNEL}] {{
+                lappend records "by [lindex $ban 5] until [lindex $ban 2]"
+            }}
+            putserv "NOTICE $nick :[join [lsort $records] {{, }}]"
         }}
     """
     start_as_operator(server, "eggdrop", more=stored)
@@ -57,7 +60,11 @@ def test_operators_stored_ban_outlasts_a_shared_ban_of_the_same_mask(testbed, se
     ann.expect(contains="New shared ban")
     voters.unban(mask)
     ann.expect(contains="has ended")
-    assert ann.ask("bot", "creators", "by") == "by ann"
+
+    # Only the session ends a shared ban, so its record has no expiry.
+    voters.ban("*!*@month.example", days=30)
+    until(lambda: ann.bans() == {mask, "*!*@month.example"})
+    assert ann.ask("bot", "records", "by ann") == "by ann until 0, by interbot until 0"
 
 
 def test_shared_ban_is_set_again_when_the_operators_record_ends(testbed, server):
