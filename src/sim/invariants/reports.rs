@@ -65,7 +65,7 @@ struct Offer {
     entries: Vec<SignedEntry>,
     /// The neighbour's latest STATUS, and the link on which it has arrived.
     status: Option<(RootSummary, LinkId)>,
-    /// The bot's latest comparison of the whole trees.
+    /// The bot's requests in this round, since its latest comparison of the whole trees.
     session: Option<Transfer>,
     /// The number of comparisons and blobs that the bot has requested, and has not received.
     unanswered: usize,
@@ -152,12 +152,7 @@ impl ReportModel {
             }
             SimObservation::Protocol(Event::Data(event)) => {
                 if let DataEvent::State(state) = **event {
-                    let is_synchronised = matches!(state, SyncState::Synchronised { .. });
-                    run.has_synchronised |= is_synchronised;
-                    let was_synchronised = replace(&mut run.is_synchronised, is_synchronised);
-                    if !was_synchronised && let SyncState::Synchronised { confirmations } = state {
-                        return self.check_synchronised(net, subjects, bot, confirmations);
-                    }
+                    return self.on_state(net, subjects, bot, state);
                 }
             }
             SimObservation::Response(_, Ok(Response::Ready(()))) => {
@@ -186,6 +181,34 @@ impl ReportModel {
             _ => {}
         }
         Ok(())
+    }
+
+    fn on_state(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        state: SyncState,
+    ) -> Verdict {
+        let verdict = match state {
+            SyncState::Synchronised { confirmations } if !self.runs[&bot].is_synchronised => {
+                self.check_synchronised(net, subjects, bot, confirmations)
+            }
+            _ => Ok(()),
+        };
+
+        let run = self.runs.entry(bot).or_default();
+        run.is_synchronised = matches!(state, SyncState::Synchronised { .. });
+        run.has_synchronised |= run.is_synchronised;
+        // A timeout excuses a neighbour only until the round has ended.
+        if run.is_synchronised || state == SyncState::NoPeers {
+            for offer in run.offers.values_mut() {
+                if offer.session.take().is_some() {
+                    offer.entries.clear();
+                }
+            }
+        }
+        verdict
     }
 
     /// Checks a report that `confirmations` members have confirmed the root of `bot`.
@@ -230,15 +253,27 @@ impl ReportModel {
 
     /// Notes that `offerer` has opened a link with `peer`, and is about to announce its root.
     fn on_link_up(&mut self, net: &Network, offerer: usize, peer: &BotId) {
-        if let Some(peer) = net.index_of(peer)
-            && let Some(run) = self.runs.get_mut(&peer)
-        {
-            let offer = Offer {
+        let Some(peer) = net.index_of(peer) else {
+            return;
+        };
+        let Some(run) = self.runs.get_mut(&peer) else {
+            return;
+        };
+        let previous = run.offers.remove(&offerer);
+
+        // A round does not repeat a session that has ended, not even on a new link.
+        let offer = match previous.filter(|it| it.session.is_some() && !run.is_synchronised) {
+            Some(mut previous) => {
+                previous.note_silence(net.local_time(peer));
+                previous.unanswered = 0;
+                previous
+            }
+            None => Offer {
                 entries: entries_lacked_by(net, peer, offerer),
                 ..Offer::default()
-            };
-            run.offers.insert(offerer, offer);
-        }
+            },
+        };
+        run.offers.insert(offerer, offer);
     }
 }
 
@@ -287,7 +322,13 @@ impl Run {
                 let kind = request_kind(request);
                 if kind == Ok(RequestKind::CompareTree) {
                     offer.entries = entries_lacked_by(net, bot, peer);
-                    offer.session = Some(Transfer::new(now));
+                    offer.note_silence(now);
+                    // After a silence, a neighbour can be busy for long with the earlier requests.
+                    let earlier = offer.session.filter(|_| !self.is_synchronised);
+                    offer.session = Some(Transfer {
+                        longest_pause: earlier.map_or(Duration::ZERO, |it| it.longest_pause),
+                        ..Transfer::new(now)
+                    });
                 }
                 offer.on_request(now, usize::from(kind != Ok(RequestKind::Upload)));
             }
@@ -318,17 +359,23 @@ impl Offer {
     }
 
     fn on_request(&mut self, now: Instant, count: usize) {
+        let session = self.session.get_or_insert(Transfer::new(now));
         // The neighbour has not been silent while it had nothing to answer.
-        if let (0, Some(session)) = (self.unanswered, &mut self.session) {
+        if self.unanswered == 0 {
             session.progress_at = now;
         }
         self.unanswered += count;
     }
 
-    fn on_answer(&mut self, now: Instant, count: usize) {
-        if let Some(session) = &mut self.session {
+    /// Records for how long the neighbour has left the bot's requests unanswered.
+    fn note_silence(&mut self, now: Instant) {
+        if let (1.., Some(session)) = (self.unanswered, &mut self.session) {
             session.on_progress(now);
         }
+    }
+
+    fn on_answer(&mut self, now: Instant, count: usize) {
+        self.note_silence(now);
         self.unanswered = self.unanswered.saturating_sub(count);
     }
 
