@@ -13,6 +13,7 @@ use interbot::internal::crypto::sha256;
 use serde_json::{Map, Value, json};
 
 use crate::block::content_hash;
+use crate::query::MAX_BODY_LEN;
 use crate::text::{
     Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
 };
@@ -59,6 +60,52 @@ impl DocumentKind {
     pub const fn json_key(self) -> &'static str {
         NAMES[self as usize][1]
     }
+
+    /// Returns the names of the fields that Duniter reads, separated by spaces: those of the
+    /// scalars, and those of the lists of strings. A block also has a list of transactions.
+    const fn field_names(self) -> [&'static str; 2] {
+        match self {
+            Self::Peer => [
+                "version currency pubkey pub issuer blockstamp block block_number block_hash \
+                 signature sig status statusTS member",
+                "endpoints",
+            ],
+            Self::Transaction => [
+                "version currency blockstamp blockstampTime locktime comment hash",
+                "issuers inputs unlocks outputs signatures",
+            ],
+            Self::Membership => [
+                "version currency issuer pubkey blockstamp block block_number block_hash type \
+                 membership userid certts signature sig",
+                "",
+            ],
+            Self::Certification => [
+                "version currency pubkey issuer from buid blockstamp block_number block_hash \
+                 idty_issuer to idty_uid idty_buid idty_sig sig signature",
+                "",
+            ],
+            Self::Identity => [
+                "version currency pubkey issuer pub buid blockstamp block_number block_hash uid \
+                 sig signature revocation_sig",
+                "",
+            ],
+            Self::Block => [
+                "version currency number powMin time medianTime dividend unitbase issuer \
+                 issuersFrame issuersFrameVar issuersCount previousHash previousIssuer parameters \
+                 membersCount inner_hash nonce signature hash monetaryMass len",
+                "identities joiners actives leavers revoked excluded certifications",
+            ],
+        }
+    }
+
+    /// Returns the maximum length of a document as JSON. Duniter's limit for blocks adapts to the
+    /// traffic, so any block is accepted that this node can serve.
+    const fn max_len(self) -> usize {
+        match self {
+            Self::Block => MAX_BODY_LEN,
+            _ => MAX_DOCUMENT_LEN,
+        }
+    }
 }
 
 /// The three names of each Duniter document type: the `name` of the JSON message that carries it,
@@ -72,6 +119,12 @@ const NAMES: [[&str; 3]; 6] = [
     ["BLOCK", "block", "Block"],
 ];
 
+/// Maximum length of a document other than a block, as JSON. Duniter's longest transaction has 100
+/// lines of 2,000 bytes.
+const MAX_DOCUMENT_LEN: usize = 256 << 10;
+/// Maximum length of a field that is not a list, as JSON. Duniter's longest is a comment of 255
+/// characters, each of which may need an escape.
+const MAX_SCALAR_LEN: usize = 512;
 /// Maximum number of issuers of a transaction, which bounds the cost of verifying it.
 const MAX_ISSUERS: usize = 100;
 
@@ -82,6 +135,9 @@ pub enum DocumentError {
     /// The named field is missing or malformed.
     #[error("missing or invalid document field `{0}`")]
     InvalidField(&'static str),
+    /// The document has more than 256 KiB of JSON, or 7 MiB if it is a block.
+    #[error("document is too long")]
+    TooLong,
     /// The signed document belongs to a Duniter currency other than this node's.
     #[error("document belongs to another currency")]
     CurrencyMismatch,
@@ -106,30 +162,37 @@ pub struct Document {
 }
 
 impl Document {
-    /// Parses a document from its JSON object and verifies its signatures.
+    /// Parses a document from its JSON object and verifies its signatures. Fields that Duniter
+    /// does not read are discarded.
     ///
     /// # Errors
     ///
-    /// Returns a [`DocumentError`] if the document is malformed, belongs to a currency other than
-    /// `currency`, or has an invalid signature.
+    /// Returns a [`DocumentError`] if the document is malformed or too long, belongs to a currency
+    /// other than `currency`, or has an invalid signature.
     pub fn from_json(
         kind: DocumentKind,
         json: &str,
         currency: &str,
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
-        let value =
+        let mut value =
             serde_json::from_str(json).map_err(|_| DocumentError::InvalidField(kind.json_key()))?;
-        Self::from_value(kind, &value, currency, crypto)
+        Self::from_value(kind, &mut value, currency, crypto)
     }
 
-    /// Builds a document from parsed JSON and verifies its signatures.
+    /// Removes the padding from parsed JSON, builds a document from it, and verifies that.
     pub(super) fn from_value(
         kind: DocumentKind,
-        value: &Value,
+        value: &mut Value,
         currency: &str,
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
+        remove_padding(kind, value);
+        let json = value.to_string();
+        if json.len() > kind.max_len() {
+            return Err(DocumentError::TooLong);
+        }
+
         let object = value
             .as_object()
             .ok_or(DocumentError::InvalidField(kind.json_key()))?;
@@ -183,7 +246,7 @@ impl Document {
             hash,
             previous_hash,
             is_content_verified,
-            json: value.to_string(),
+            json,
         })
     }
 
@@ -290,6 +353,30 @@ impl Document {
             .map_or("", |(_, lines)| lines);
         lines.lines().filter(|_| self.kind == DocumentKind::Peer)
     }
+}
+
+/// Removes the fields that Duniter does not read, and those of the wrong shape (WS-15).
+///
+/// No signature covers them, so anybody could otherwise make a member's block so large or so deeply
+/// nested that this node runs out of memory, or that its peers cannot decode it.
+fn remove_padding(kind: DocumentKind, document: &mut Value) {
+    let Some(fields) = document.as_object_mut() else {
+        return;
+    };
+
+    let [scalars, lists] = kind.field_names();
+    let is_among = |names: &str, name: &str| names.split_ascii_whitespace().any(|own| own == name);
+    fields.retain(|name, value| match value {
+        Value::Array(items) if kind == DocumentKind::Block && name == "transactions" => {
+            for transaction in &mut *items {
+                remove_padding(DocumentKind::Transaction, transaction);
+            }
+            items.iter().all(Value::is_object)
+        }
+        Value::Array(items) => is_among(lists, name) && items.iter().all(Value::is_string),
+        Value::Object(_) => false,
+        scalar => is_among(scalars, name) && scalar.to_string().len() <= MAX_SCALAR_LEN,
+    });
 }
 
 /// The inputs of signature verification, extracted from a document's JSON.

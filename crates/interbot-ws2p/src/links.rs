@@ -50,6 +50,9 @@ const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;
 /// Maximum number of Duniter document hashes remembered per link, to avoid sending a peer documents
 /// that it already has.
 const PEER_DOCUMENT_CACHE_CAPACITY: usize = 1_024;
+/// Maximum length in bytes of a document that this node pushes. The rest of the frame is for the
+/// envelope.
+const MAX_PUSH_LEN: usize = MAX_FRAME_LEN - (4 << 10);
 /// Maximum length of an inbound request's id in bytes. A UUID has 36.
 const MAX_REQUEST_ID_LEN: usize = 256;
 
@@ -314,7 +317,7 @@ impl Ws2p {
             Ok(V1Message::Push(_) | V1Message::Heads(_)) if is_sync => {
                 self.close_link(link, DisconnectReason::SyncEnded, false)
             }
-            Ok(V1Message::Push(body)) => self.handle_push(link, &body),
+            Ok(V1Message::Push(body)) => self.handle_push(link, body),
             Ok(V1Message::Heads(heads)) => self.handle_heads(link, heads),
         }
     }
@@ -601,8 +604,8 @@ impl Ws2p {
         };
         let response = match result {
             Err(error) => Response::Error(alloc::format!("{error}")),
-            Ok(body) => Response::decode(request, body, |kind, body| {
-                Document::from_value(kind, &body, &self.config.currency, &*self.crypto).ok()
+            Ok(body) => Response::decode(request, body, |kind, mut body| {
+                Document::from_value(kind, &mut body, &self.config.currency, &*self.crypto).ok()
             }),
         };
         self.deliver_response(link, query, response);
@@ -678,11 +681,11 @@ impl Ws2p {
 
     // Documents.
 
-    fn handle_push(&mut self, link: LinkId, body: &Map<String, Value>) {
+    fn handle_push(&mut self, link: LinkId, mut body: Map<String, Value>) {
         // WS-15: the JSON key determines the kind, not `name`.
         let found = DocumentKind::ALL
             .into_iter()
-            .find_map(|kind| Some((kind, body.get(kind.json_key())?)));
+            .find_map(|kind| Some((kind, body.remove(kind.json_key())?)));
         if let Some((kind, value)) = found {
             return self.handle_document(link, kind, value);
         }
@@ -703,7 +706,7 @@ impl Ws2p {
     }
 
     /// Verifies a pushed document, and reports it to the host if it is new.
-    pub(super) fn handle_document(&mut self, link: LinkId, kind: DocumentKind, value: &Value) {
+    pub(super) fn handle_document(&mut self, link: LinkId, kind: DocumentKind, mut value: Value) {
         let Some(state) = self.links.get_mut(&link) else {
             return;
         };
@@ -716,8 +719,8 @@ impl Ws2p {
             return;
         }
 
-        let document = match Document::from_value(kind, value, &self.config.currency, &*self.crypto)
-        {
+        let currency = &self.config.currency;
+        let document = match Document::from_value(kind, &mut value, currency, &*self.crypto) {
             Ok(document) => document,
             Err(error) => {
                 debug!(?link, ?kind, %error, "dropping invalid document");
@@ -746,6 +749,11 @@ impl Ws2p {
     /// Pushes a document to each peer that is not known to have it (WS-16).
     pub(super) fn broadcast_document(&mut self, document: &Document) {
         self.seen_documents.insert(self.now, *document.hash());
+
+        // WS-16: a peer would close the link. It requests such a block when it gets the HEAD.
+        if document.json().len() > MAX_PUSH_LEN {
+            return;
+        }
 
         let name = document.kind().name();
         let key = document.kind().json_key();

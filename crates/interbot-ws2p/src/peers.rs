@@ -256,14 +256,15 @@ impl Ws2p {
         if json.len() > MAX_PEER_DOCUMENT_LEN {
             return Err(StoredPeerError::Malformed);
         }
-        let value: Value = serde_json::from_str(json).map_err(|_| StoredPeerError::Malformed)?;
+        let mut value: Value =
+            serde_json::from_str(json).map_err(|_| StoredPeerError::Malformed)?;
 
         if let Ok(card) = PeerCard::deserialize(&value) {
             self.add_stored_card(card)?;
         } else {
             let currency = &self.config.currency;
             let document =
-                Document::from_value(DocumentKind::Peer, &value, currency, &*self.crypto)?;
+                Document::from_value(DocumentKind::Peer, &mut value, currency, &*self.crypto)?;
             if self.is_new_peer_document(&document) {
                 self.store_peer_document(&document)?;
             }

@@ -13,6 +13,9 @@ use crate::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
 /// Maximum number of blocks in one response, as in Duniter.
 pub const MAX_BLOCKS: u64 = 5_000;
+/// Maximum total length in bytes of the documents in one response. The rest of the frame is for
+/// their separators and the envelope.
+pub(super) const MAX_BODY_LEN: usize = MAX_RESPONSE_LEN - MAX_FRAME_LEN;
 /// Number of blocks in a chunk, the unit in which the blockchain is downloaded. The last block of
 /// each chunk serves as a checkpoint, which Duniter calls a milestone.
 pub(super) const CHUNK_SIZE: u64 = 250;
@@ -140,7 +143,7 @@ pub(super) fn blocks_that_fit(
     store: &impl BlockSource,
     mut numbers: impl Iterator<Item = u64>,
 ) -> Vec<&str> {
-    let mut remaining = MAX_RESPONSE_LEN - MAX_FRAME_LEN;
+    let mut remaining = MAX_BODY_LEN;
     let next = || {
         let block = store.block(numbers.next()?)?;
         remaining = remaining.checked_sub(block.len())?;

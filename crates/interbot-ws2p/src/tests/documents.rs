@@ -4,18 +4,11 @@ use super::*;
 
 /// Returns a message that pushes a Duniter identity document, signed by `peer`.
 fn identity(peer: &ScriptedPeer, uid: &str) -> String {
-    let (key, stamp) = (peer.key(), stamp(5));
-    let text = format!(
-        "Version: 10\nType: Identity\nCurrency: g1\nIssuer: {key}\nUniqueID: {uid}\n\
-         Timestamp: {stamp}\n"
-    );
-    let identity = serde_json::json!({
-        "pubkey": key.to_string(),
-        "uid": uid,
-        "buid": stamp.to_string(),
-        "sig": peer.sign(&text),
-    });
-    frame::push("IDENTITY", "identity", &identity.to_string())
+    frame::push(
+        "IDENTITY",
+        "identity",
+        &peer.pending_identity(uid).to_string(),
+    )
 }
 
 fn documents(node: &mut Ws2p) -> Vec<Document> {
@@ -185,9 +178,66 @@ fn document_json_numbers_survive_round_trip() {
     ] {
         let json = document
             .json()
-            .replacen('{', &format!(r#"{{"more":{number},"#), 1);
+            .replacen('{', &format!(r#"{{"statusTS":{number},"#), 1);
         let read =
             |json: &str| Document::from_json(DocumentKind::Peer, json, "g1", &RustCrypto).unwrap();
         assert_eq!(read(read(&json).json()), read(&json), "{number}");
+    }
+}
+
+#[test]
+fn padding_is_removed_from_a_block_and_from_its_transactions() {
+    let mut genuine: Value = crate::v2::tests::block(0, "", [0; 32]).parse().unwrap();
+    genuine["transactions"] = json!([ScriptedPeer::new("2").transaction(1, "")]);
+    let read = |block: &Value| {
+        Document::from_json(DocumentKind::Block, &block.to_string(), "g1", &RustCrypto).unwrap()
+    };
+
+    for (object, name, padding) in [
+        ("", "padding", json!(0)),
+        ("", "monetaryMass", json!("0".repeat(511))),
+        ("", "monetaryMass", json!(["0"])),
+        ("", "monetaryMass", json!({})),
+        ("/transactions/0", "padding", json!(0)),
+        ("/transactions/0", "transactions", json!([])),
+    ] {
+        let mut padded = genuine.clone();
+        padded.pointer_mut(object).unwrap()[name] = padding;
+        assert!(read(&padded) == read(&genuine), "{object}/{name}");
+    }
+}
+
+/// Duniter allows 100 lines in a transaction and, until its limit adapts, 499 in a block.
+#[test]
+fn longest_documents_of_duniter_are_pushed_and_none_that_would_close_the_link() {
+    let peer = ScriptedPeer::new("2");
+    let transaction = |outputs| peer.transaction(outputs, &"\\".repeat(255));
+    let block = |transactions| {
+        let mut block: Value = crate::v2::tests::block(0, "", [0; 32]).parse().unwrap();
+        block["transactions"] = vec![transaction(100); transactions].into();
+        block
+    };
+
+    for (kind, document, is_pushed) in [
+        (DocumentKind::Transaction, transaction(100), Ok(true)),
+        (
+            DocumentKind::Transaction,
+            transaction(131),
+            Err(DocumentError::TooLong),
+        ),
+        (DocumentKind::Block, block(5), Ok(true)),
+        (DocumentKind::Block, block(6), Ok(false)),
+        (DocumentKind::Block, block(37), Err(DocumentError::TooLong)),
+    ] {
+        let mut node = new_node("1", config(1));
+        peer.handshake(&mut node, secs(0), "CONNECT");
+        actions(&mut node);
+
+        let document = Document::from_json(kind, &document.to_string(), "g1", &RustCrypto);
+        let publish = |document| {
+            node.publish(secs(0), &document);
+            node.poll().is_some()
+        };
+        assert_eq!(document.map(publish), is_pushed);
     }
 }

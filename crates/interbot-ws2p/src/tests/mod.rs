@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 use interbot::crypto::RustCrypto;
 use interbot_testkit::vectors::{array, committed};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::handshake::SigningContext;
 use super::*;
@@ -170,6 +170,42 @@ impl ScriptedPeer {
             "sigV2": self.sign(&line_v2),
             "step": step,
         })
+    }
+
+    /// Adds the signature to a document. `lines` is its signed text after the currency.
+    fn sign_document(&self, kind: &str, lines: &str, mut fields: Value) -> Value {
+        let text = format!("Version: 10\nType: {kind}\nCurrency: g1\n{lines}");
+        fields["sig"] = self.sign(&text).into();
+        fields
+    }
+
+    /// Returns an identity document of this peer's key.
+    fn pending_identity(&self, uid: &str) -> Value {
+        let key = self.key().to_string();
+        let stamp = stamp(5).to_string();
+        let lines = format!("Issuer: {key}\nUniqueID: {uid}\nTimestamp: {stamp}\n");
+        let fields = json!({ "pubkey": key, "uid": uid, "buid": stamp });
+        self.sign_document("Identity", &lines, fields)
+    }
+
+    /// Returns a transaction with `outputs` outputs of 2,000 bytes, which is Duniter's limit.
+    fn transaction(&self, outputs: usize, comment: &str) -> Value {
+        let key = self.key().to_string();
+        let stamp = stamp(5).to_string();
+        let output = "x".repeat(2_000);
+        let output_lines = format!("{output}\n").repeat(outputs);
+        let lines = format!(
+            "Blockstamp: {stamp}\nLocktime: 0\nIssuers:\n{key}\nInputs:\nUnlocks:\n\
+             Outputs:\n{output_lines}Comment: {comment}\n"
+        );
+        let fields = json!({
+            "version": 10, "blockstamp": stamp, "locktime": 0, "issuers": [key], "inputs": [],
+            "unlocks": [], "outputs": vec![output; outputs], "comment": comment,
+        });
+
+        let mut transaction = self.sign_document("Transaction", &lines, fields);
+        transaction["signatures"] = json!([transaction["sig"].take()]);
+        transaction
     }
 }
 

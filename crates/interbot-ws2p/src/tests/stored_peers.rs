@@ -69,9 +69,9 @@ fn batch_of_silent_peers_does_not_end_the_dial_round() {
 fn padded_copy_does_not_suppress_a_peer_document() {
     let mut node = new_node("cat", config(1));
     let link = ScriptedPeer::new("2").handshake(&mut node, secs(0), "CONNECT");
-    let genuine: Value = serde_json::from_str(peer_document(1, 1, 1).json()).unwrap();
+    let genuine: Value = serde_json::from_str(peer_document(1, 1, 460).json()).unwrap();
     let mut padded = genuine.clone();
-    padded["padding"] = "x".repeat(MAX_PEER_DOCUMENT_LEN).into();
+    padded["status"] = "x".repeat(500).into();
 
     for (document, expected) in [(padded, 0), (genuine, 1)] {
         let push = crate::frame::push("PEER", "peer", &document.to_string());

@@ -249,7 +249,10 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
             continue;
         };
         let value = &body[kind.json_key()];
-        let document = Document::from_value(kind, value, currency, &RustCrypto).unwrap();
+        let read = |value: &Value, currency| {
+            Document::from_value(kind, &mut value.clone(), currency, &RustCrypto)
+        };
+        let document = read(value, currency).unwrap();
         assert!(document.is_content_verified());
         if kind == DocumentKind::Block || kind == DocumentKind::Transaction {
             assert!(
@@ -272,10 +275,7 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
         } else {
             DocumentError::BadSignature
         };
-        assert_eq!(
-            Document::from_value(kind, value, "g1", &RustCrypto),
-            Err(error)
-        );
+        assert_eq!(read(value, "g1"), Err(error));
         for (name, field) in value.as_object().unwrap() {
             let mut altered = value.clone();
             altered[name] = match field {
@@ -285,7 +285,7 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
                 Value::Array(list) if !list.is_empty() => list[1..].to_vec().into(),
                 _ => continue,
             };
-            let read = Document::from_value(kind, &altered, currency, &RustCrypto);
+            let read = read(&altered, currency);
             let is_signed = document
                 .signed_text()
                 .contains(&field.as_str().map_or(field.to_string(), Into::into))

@@ -291,7 +291,7 @@ impl Ws2p {
             self.handle_document(
                 link,
                 kind,
-                &serde_json::from_str(text).unwrap_or(Value::Null),
+                serde_json::from_str(text).unwrap_or(Value::Null),
             );
         }
     }
