@@ -24,6 +24,9 @@ const RELAY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of stored chain tip announcements (HEADs). Duniter's main network has a few
 /// hundred nodes.
 const MAX_HEADS: usize = 4_096;
+/// Maximum number of HEADs in a version 1 frame. The longest HEAD has less than 700 bytes, so the
+/// frame stays within the limit of WS-2.
+const MAX_HEADS_PER_FRAME: usize = 1_000;
 /// Maximum number of chain tip announcements (HEADs) that are held back until the block that they
 /// name is known.
 const MAX_PENDING_HEADS: usize = 256;
@@ -320,20 +323,24 @@ impl Ws2p {
 
     /// Sends the queued chain tip announcements (HEADs) to all peers.
     ///
-    /// As in Duniter, an announcement is also sent back to the peer that it came from, so one
+    /// As in Duniter, an announcement is also sent back to the peer that it came from, so each
     /// encoded frame serves all WS2P version 1 links.
     pub(super) fn relay_heads(&mut self) {
-        let queued = core::mem::take(&mut self.heads.relay_queue);
+        let queued = Vec::from_iter(core::mem::take(&mut self.heads.relay_queue));
         let (v2_links, v1_links): (Vec<_>, Vec<_>) = self
             .links
             .iter()
             .filter(|(_, state)| state.wants_heads())
             .partition(|(_, state)| state.is_v2());
 
-        let json = self.heads.to_json(&queued, 1);
-        if json != "[]" {
+        for authors in queued.chunks(MAX_HEADS_PER_FRAME) {
+            let json = self.heads.to_json(authors, 1);
+            if json == "[]" {
+                continue;
+            }
+
             let text: Arc<str> = frame::push("HEAD", "heads", &json).into();
-            for (link, _) in v1_links {
+            for &(link, _) in &v1_links {
                 self.outbox.push_back(Ws2pAction::Send {
                     link: *link,
                     text: text.clone(),

@@ -15,6 +15,7 @@ use crate::access::LinkPeer;
 use crate::document::{Document, DocumentError, DocumentKind};
 use crate::endpoint::Endpoint;
 use crate::links::{LinkMode, LinkState};
+use crate::query::MAX_BODY_LEN;
 use crate::text::{Blockstamp, PubKey, Ws2pId};
 use crate::v2::PeerCard;
 use crate::{DisconnectReason, Query, Ws2p, Ws2pTimer};
@@ -179,13 +180,19 @@ impl KnownPeers {
         nodes.map(|(_, known)| known)
     }
 
-    /// Returns this node's peer document and all stored ones as a JSON array.
+    /// Returns this node's peer document and the stored ones as a JSON array, as far as they fit
+    /// into a response.
     pub(super) fn to_json(&self) -> String {
+        let mut length = 0;
         let documents: Vec<&str> = self
             .own_document
             .iter()
             .chain(self.v1.values().map(|peer| &peer.document))
             .map(Document::json)
+            .take_while(|json| {
+                length += json.len();
+                length <= MAX_BODY_LEN
+            })
             .collect();
         alloc::format!("[{}]", documents.join(","))
     }

@@ -29,8 +29,8 @@ const FORK_WINDOW: u64 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
-    /// Requests all signed endpoint lists (peer documents) that the peer has stored (WS2P version 1
-    /// only).
+    /// Requests the signed endpoint lists (peer documents) that the peer has stored, up to 7 MiB
+    /// (WS2P version 1 only).
     KnownPeers,
     /// Requests the peer's own signed endpoint list (peer document; WS2P version 1 only).
     PeerDocument,

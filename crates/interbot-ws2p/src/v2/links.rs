@@ -29,8 +29,9 @@ use crate::text::{PubKey, Ws2pId};
 use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 
 /// Maximum number of items in one gossip message, where an item is a peer's signed endpoint list or
-/// a chain tip announcement. It keeps frames well below the size limit.
-const MAX_ITEMS_PER_MESSAGE: usize = 100;
+/// a chain tip announcement. A card of empty lines takes 16 KiB as bincode, so the frame stays
+/// within the limit of WS-2.
+const MAX_ITEMS_PER_MESSAGE: usize = 50;
 
 impl Ws2p {
     // Entry points for the version-independent code.
