@@ -1,7 +1,8 @@
 //! The pool of identities that are waiting to join Duniter's web of trust, with their
 //! certifications and membership requests.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -13,9 +14,16 @@ use crate::{Document, DocumentKind};
 /// and membership requests). The oldest is evicted first.
 const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 
-/// Pending Duniter documents of one type, each as its hash and the JSON with which it is served to
-/// peers.
-type Documents = VecDeque<([u8; 32], Value)>;
+/// A pending Duniter document.
+struct Entry {
+    hash: [u8; 32],
+    /// The key, blockstamp and user name of the identity that the document is, or refers to.
+    identity: String,
+    /// The form in which the document is served to peers.
+    json: Value,
+}
+
+type Documents = VecDeque<Entry>;
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -32,18 +40,16 @@ impl Pool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
         // Duniter accepts several names for each field.
         let any = |names: &[&str]| {
-            names
-                .iter()
-                .find_map(|name| fields.get(*name))
-                .cloned()
-                .unwrap_or_default()
+            let found = names.iter().find_map(|name| fields[*name].as_str());
+            found.unwrap_or_default()
         };
         let issuer = document.issuer().to_string();
         let stamp = document.stamp().to_string();
         let sig = any(&["sig", "signature"]);
 
-        let (documents, entry) = match document.kind() {
+        let (documents, identity, json) = match document.kind() {
             DocumentKind::Identity => {
+                let identity = format!("{issuer}:{stamp}:{}", fields["uid"]);
                 let meta = json!({ "timestamp": stamp });
                 let entry = json!({
                     "pubkey": issuer,
@@ -61,18 +67,18 @@ impl Pool {
                     "membershipPendingExpiresIn": 0,
                     "membershipExpiresIn": 0,
                 });
-                (&mut self.identities, entry)
+                (&mut self.identities, identity, entry)
             }
             DocumentKind::Certification => {
                 let to = any(&["idty_issuer", "to"]);
-                (
-                    &mut self.certifications,
-                    json!({ "from": issuer, "to": to, "blockstamp": stamp, "sig": sig }),
-                )
+                let identity = format!("{to}:{}:{}", any(&["idty_buid"]), fields["idty_uid"]);
+                let entry = json!({ "from": issuer, "to": to, "blockstamp": stamp, "sig": sig });
+                (&mut self.certifications, identity, entry)
             }
             DocumentKind::Membership => {
                 let direction = any(&["type", "membership"]);
                 let certts = any(&["certts"]);
+                let identity = format!("{issuer}:{certts}:{}", fields["userid"]);
                 let entry = json!({
                     "membership": direction,
                     "type": direction,
@@ -82,14 +88,19 @@ impl Pool {
                     "blockstamp": stamp,
                     "sig": sig,
                 });
-                (&mut self.memberships, entry)
+                (&mut self.memberships, identity, entry)
             }
             _ => return true,
         };
 
-        let is_new = documents.iter().all(|(hash, _)| hash != document.hash());
+        let hash = *document.hash();
+        let is_new = documents.iter().all(|entry| entry.hash != hash);
         if is_new {
-            documents.push_back((*document.hash(), entry));
+            documents.push_back(Entry {
+                hash,
+                identity,
+                json,
+            });
             if documents.len() > MAX_DOCUMENTS_PER_KIND {
                 documents.pop_front();
             }
@@ -99,26 +110,34 @@ impl Pool {
 
     /// Returns the JSON response that lists the pending web-of-trust identities with at least
     /// `min_cert` certifications.
+    ///
+    /// No document appears twice, so the response is no larger than the pool (WS-13).
     pub(super) fn to_json(&self, min_cert: u64) -> String {
-        let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
-            documents
-                .iter()
-                .filter(|(_, entry)| entry[field] == *key)
-                .map(|(_, entry)| entry.clone())
-                .collect()
-        };
+        let mut certifications = by_identity(&self.certifications);
+        let mut memberships = by_identity(&self.memberships);
 
-        let identities = self.identities.iter().filter_map(|(_, identity)| {
-            let key = &identity["pubkey"];
-            let certifications = matching(&self.certifications, "to", key);
+        let mut identities = Vec::new();
+        for entry in &self.identities {
+            let certifications = certifications.remove(&*entry.identity).unwrap_or_default();
             if (certifications.len() as u64) < min_cert {
-                return None;
+                continue;
             }
-            let mut identity = identity.clone();
-            identity["pendingCerts"] = certifications.into();
-            identity["pendingMemberships"] = matching(&self.memberships, "issuer", key).into();
-            Some(identity)
-        });
-        json!({ "identities": identities.collect::<Vec<_>>() }).to_string()
+            let memberships = memberships.remove(&*entry.identity).unwrap_or_default();
+
+            let mut identity = entry.json.clone();
+            identity["pendingCerts"] = json!(certifications);
+            identity["pendingMemberships"] = json!(memberships);
+            identities.push(identity);
+        }
+        format!(r#"{{"identities":{}}}"#, Value::Array(identities))
     }
+}
+
+/// Groups documents by the identity that they refer to.
+fn by_identity(documents: &Documents) -> BTreeMap<&str, Vec<&Value>> {
+    let mut groups = BTreeMap::<&str, Vec<&Value>>::new();
+    for entry in documents {
+        groups.entry(&entry.identity).or_default().push(&entry.json);
+    }
+    groups
 }

@@ -24,7 +24,7 @@ use crate::handshake::SigningContext;
 use crate::head::SignedHead;
 use crate::links::{LinkProtocol, check_link_access};
 use crate::peers::MAX_PEER_AGE;
-use crate::query::{BlockSource, Query, Reply};
+use crate::query::{BlockSource, MAX_BODY_LEN, Query, Reply};
 use crate::text::{PubKey, Ws2pId};
 use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 
@@ -483,7 +483,8 @@ impl Ws2p {
                 ReqResBody::Chunk(blocks) => blocks.iter().map(String::len).sum::<usize>(),
                 // Charge 4 KiB per hash, because the store may have to read each block.
                 ReqResBody::BlocksHashs(hashes) => hashes.len() << 12,
-                ReqResBody::WotPool { folders, .. } => folders.len() << 10,
+                // The store lists all pending identities, however few the peer has asked for.
+                ReqResBody::WotPool { .. } => MAX_BODY_LEN,
                 _ => 0,
             };
             self.charge_response(link, bytes);
