@@ -13,6 +13,7 @@ use interbot::internal::crypto::sha256;
 use serde_json::{Map, Value, json};
 
 use crate::block::content_hash;
+use crate::frame::parse_json;
 use crate::query::MAX_BODY_LEN;
 use crate::text::{
     Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
@@ -175,8 +176,7 @@ impl Document {
         currency: &str,
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
-        let mut value =
-            serde_json::from_str(json).map_err(|_| DocumentError::InvalidField(kind.json_key()))?;
+        let mut value = parse_json(json).ok_or(DocumentError::InvalidField(kind.json_key()))?;
         Self::from_value(kind, &mut value, currency, crypto)
     }
 

@@ -11,6 +11,10 @@ use crate::handshake::AuthMessage;
 use crate::head::RawHead;
 use crate::query::Reply;
 
+/// Maximum number of arrays and objects in a JSON text. Each can take a hundred times its length in
+/// memory. A response that is full of the shortest transactions has less than 90,000.
+const MAX_CONTAINERS: usize = 1 << 17;
+
 /// A protocol violation by a peer.
 ///
 /// A link is closed after [`MAX_ERRORS`](super::MAX_ERRORS) violations. They are not reported to
@@ -93,7 +97,7 @@ pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
         return Ok(V1Message::Heads(heads));
     }
 
-    let Ok(value) = serde_json::from_str::<Value>(text) else {
+    let Some(value) = parse_json(text) else {
         return Ok(V1Message::Ignored);
     };
     let Value::Object(mut object) = value else {
@@ -120,6 +124,32 @@ pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
         (None, None, Some(Value::Object(body))) => V1Message::Push(body),
         _ => V1Message::Ignored,
     })
+}
+
+/// Parses a peer's JSON text. Returns `None` if it is invalid, or has too many arrays and objects
+/// (WS-2).
+pub(super) fn parse_json(text: &str) -> Option<Value> {
+    if text.len() > MAX_CONTAINERS && count_containers(text) > MAX_CONTAINERS {
+        return None;
+    }
+    serde_json::from_str(text).ok()
+}
+
+/// Counts the arrays and objects in a JSON text, without allocating.
+fn count_containers(text: &str) -> usize {
+    let mut count = 0;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    for &byte in text.as_bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            b'[' | b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 /// Encodes `text` as a JSON string.

@@ -155,7 +155,7 @@ pub const MAX_RESPONSE_LEN: usize = 8 << 20;
 /// Maximum frame length in bytes while no request to the peer is pending.
 ///
 /// This is enough for several blockchain blocks or a thousand chain tip announcements. The limit is
-/// low because decoded JSON can use 16 times as much memory as its text.
+/// low because decoded JSON can use many times as much memory as its text.
 pub const MAX_FRAME_LEN: usize = 1 << 20;
 /// Maximum frame length in bytes until the peer is authenticated.
 pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;

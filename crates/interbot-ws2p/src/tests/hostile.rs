@@ -378,3 +378,17 @@ fn large_responses_consume_request_rate_limit() {
     }
     assert!((50 << 20..60 << 20).contains(&bytes), "{bytes}");
 }
+
+#[test]
+fn json_with_too_many_arrays_and_objects_is_ignored() {
+    for (item, is_ignored) in [("{}", true), ("[]", true), (r#""\"{[\\""#, false)] {
+        let (mut node, _, link) = connected_node();
+        node.send_request(secs(1), link, Query::Current).unwrap();
+        actions(&mut node);
+
+        let items = vec![item; 1 << 17].join(",");
+        let request = frame::request("a\\", &format!("[{items}]"));
+        node.handle_text(secs(1), link, &request);
+        assert_eq!(node.poll().is_none(), is_ignored, "{item}");
+    }
+}

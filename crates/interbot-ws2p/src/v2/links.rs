@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use interbot::LinkId;
 use interbot::internal::crypto::sha256;
 use interbot::macros::{debug, trace};
-use serde_json::Value;
 
 use super::IDLE_TIMEOUT;
 use super::card::PeerCard;
@@ -19,7 +18,7 @@ use super::request::{ChainRequest, ReqRes, ReqResBody, RequestBody, SyncTarget};
 use super::session::{DecodedFrame, SessionV2};
 use crate::access::{LinkPeer, RejectReason};
 use crate::document::{Document, DocumentKind};
-use crate::frame::ProtocolError;
+use crate::frame::{ProtocolError, parse_json};
 use crate::handshake::SigningContext;
 use crate::head::SignedHead;
 use crate::links::{LinkProtocol, check_link_access};
@@ -289,11 +288,7 @@ impl Ws2p {
 
     fn handle_v2_documents(&mut self, link: LinkId, kind: DocumentKind, texts: &[String]) {
         for text in texts {
-            self.handle_document(
-                link,
-                kind,
-                serde_json::from_str(text).unwrap_or(Value::Null),
-            );
+            self.handle_document(link, kind, parse_json(text).unwrap_or_default());
         }
     }
 

@@ -12,6 +12,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
+use ciborium_ll::{Decoder, Header};
 use interbot::crypto::{CryptoProvider, Signer};
 use interbot::internal::crypto::sha256;
 use serde::de::{Error as _, SeqAccess, Visitor};
@@ -29,6 +30,9 @@ pub(super) type Hash = [u8; 32];
 
 /// The protocol version number in the envelope of every WS2P version 2 message.
 pub(super) const VERSION: u32 = 2;
+/// Maximum number of data items in a CBOR envelope (WS-24). An item of one byte can take over a
+/// hundred in memory. The response for a full pool has less than half as many.
+const MAX_CBOR_ITEMS: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Algorithm {
@@ -276,6 +280,10 @@ impl Envelope {
             };
         }
 
+        if bytes.len() > MAX_CBOR_ITEMS && count_cbor_items(bytes) > MAX_CBOR_ITEMS {
+            return Err(EnvelopeError::Malformed);
+        }
+
         let mut rest = bytes;
         let envelope = ciborium::from_reader(&mut rest).map_err(|_| EnvelopeError::Malformed)?;
         if rest.is_empty() {
@@ -318,4 +326,16 @@ impl Envelope {
             Err(EnvelopeError::BadSignature)
         }
     }
+}
+
+/// Counts the data items in CBOR up to the first error, without allocating.
+fn count_cbor_items(mut bytes: &[u8]) -> usize {
+    let mut count = 0;
+    while let Ok(header) = Decoder::from(&mut bytes).pull() {
+        count += 1;
+        if let Header::Bytes(Some(length)) | Header::Text(Some(length)) = header {
+            bytes = bytes.get(length..).unwrap_or_default();
+        }
+    }
+    count
 }

@@ -740,3 +740,19 @@ fn v2_requests_over_rate_limit_get_error() {
     };
     assert_eq!(sent_payloads(&mut node), [Payload::ReqRes(refused)]);
 }
+
+#[test]
+fn envelope_or_document_with_too_many_items_is_refused_without_decoding_it() {
+    let (mut node, peer, link) = connected_node();
+    let cbor = |texts| peer.envelope(Payload::Blocks(texts)).encode(Encoding::Cbor);
+    assert!(Envelope::decode(&cbor(vec!["x".repeat(2 << 20)])).is_ok());
+
+    let envelope = cbor(vec![String::new(); 1 << 20]);
+    let document = format!("[{}]", [r#"{"":0}"#; 1 << 17].join(","));
+    let memory = allocation_counter::measure(|| {
+        assert!(Envelope::decode(&envelope).is_err());
+        assert!(Document::from_json(DocumentKind::Block, &document, "g1", &RustCrypto).is_err());
+        peer.send(&mut node, 1, link, Payload::Blocks(vec![document]));
+    });
+    assert!(memory.bytes_max < 8 << 20, "{memory:?}");
+}
