@@ -169,7 +169,7 @@ impl Ws2p {
 
     /// Decodes a version 2 frame and passes it to its handler.
     pub(crate) fn dispatch_binary(&mut self, link: LinkId, bytes: &[u8]) {
-        let Some(state) = self.links.get_mut(&link).filter(|state| state.is_v2()) else {
+        let Some(state) = self.links.get(&link).filter(|state| state.is_v2()) else {
             debug!(?link, "ignoring binary frame outside a version 2 link");
             return;
         };
@@ -179,12 +179,6 @@ impl Ws2p {
 
         let now = self.now;
         let is_dialled = state.is_dialled();
-        // WS-14: each frame needs a signature verification or a decryption.
-        if !state.verification_limiter.try_consume(now) {
-            debug!(?link, "dropping frame over the verification rate limit");
-            return;
-        }
-
         let Some((local, session)) = self.session(link) else {
             return;
         };

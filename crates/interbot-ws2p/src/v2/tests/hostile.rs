@@ -756,3 +756,27 @@ fn envelope_or_document_with_too_many_items_is_refused_without_decoding_it() {
     });
     assert!(memory.bytes_max < 8 << 20, "{memory:?}");
 }
+
+/// An honest peer can exceed that limit by relaying what strangers push.
+#[test]
+fn response_is_accepted_over_the_verification_rate_limit() {
+    let (mut node, peer, link) = connected_node();
+    let query = node.send_request(secs(1), link, Query::Current).unwrap();
+    let state = node.links.get_mut(&link).unwrap();
+    state.verification_limiter.consume(secs(1), 20_000);
+
+    let response = ReqRes {
+        id: query.0 as u32,
+        body: ReqResBody::EmptyResponse,
+    };
+    peer.send(&mut node, 1, link, Payload::ReqRes(response));
+    let response = Response::Empty;
+    assert_eq!(
+        events(&mut node),
+        [Ws2pEvent::Response {
+            link,
+            query,
+            response
+        }]
+    );
+}
