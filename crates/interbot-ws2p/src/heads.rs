@@ -71,6 +71,16 @@ impl HeadKey {
 pub(super) struct HeadEntry {
     stamp: Blockstamp,
     pub(super) head: Arc<SignedHead>,
+    /// Whether the author had this node's key or a member's when the HEAD arrived.
+    is_privileged: bool,
+}
+
+impl HeadEntry {
+    /// Returns the order of eviction, lowest first. One key can sign any number of HEADs, for any
+    /// height, so those of strangers go first.
+    const fn rank(&self) -> (bool, u64) {
+        (self.is_privileged, self.stamp.number)
+    }
 }
 
 /// The latest chain tip announcement (HEAD) of each node, and the ids of the recent blocks that
@@ -152,22 +162,14 @@ impl HeadTable {
             .is_some_and(|(_, entry)| entry.stamp == stamp)
     }
 
-    /// Stores a node's chain tip announcement (HEAD). If the table is full, evicts the announcement
-    /// with the lowest block height. Returns `false` without storing if the new one is itself the
-    /// lowest.
+    /// Stores a node's chain tip announcement (HEAD). Returns `false` if there is no room for it.
     fn insert(&mut self, author: HeadKey, entry: HeadEntry) -> bool {
         if self.entries.len() >= MAX_HEADS && !self.entries.contains_key(&author) {
-            let oldest = self
-                .entries
-                .iter()
-                .min_by_key(|(_, entry)| entry.stamp.number);
-            let Some(oldest) = oldest
-                .filter(|(_, oldest)| oldest.stamp.number < entry.stamp.number)
-                .map(|(oldest, _)| *oldest)
-            else {
+            let lowest = self.entries.iter().min_by_key(|(_, other)| other.rank());
+            let Some((&lowest, _)) = lowest.filter(|(_, other)| other.rank() < entry.rank()) else {
                 return false;
             };
-            self.entries.remove(&oldest);
+            self.entries.remove(&lowest);
         }
         self.entries.insert(author, entry);
         true
@@ -204,9 +206,11 @@ impl Ws2p {
             }
 
             if self.check_head(link, &raw, &line) {
+                let is_privileged = |key| key == self.key || self.access.is_member(&key);
                 let entry = HeadEntry {
                     stamp: line.stamp,
                     head: Arc::new(raw.to_head()),
+                    is_privileged: line.pubkey.parse().is_ok_and(is_privileged),
                 };
                 self.accept_or_hold_head(link, HeadKey::from_line(&line), entry);
             }
@@ -283,14 +287,19 @@ impl Ws2p {
             return self.accept_head(link, author, entry);
         }
 
-        let pending = &self.heads.pending;
+        let pending = &mut self.heads.pending;
         if pending.len() >= MAX_PENDING_HEADS && !pending.contains_key(&author) {
-            debug!(
-                ?link,
-                key = entry.head.line().pubkey,
-                "dropping HEAD because too many wait for their block"
-            );
-            return;
+            // A stranger's HEADs may wait for blocks that never come.
+            let stranger = pending.iter().find(|(_, (_, other))| !other.is_privileged);
+            let Some((&stranger, _)) = stranger.filter(|_| entry.is_privileged) else {
+                debug!(
+                    ?link,
+                    key = entry.head.line().pubkey,
+                    "dropping HEAD because too many wait for their block"
+                );
+                return;
+            };
+            pending.remove(&stranger);
         }
 
         // WS-20: report each unknown block once.
@@ -413,8 +422,12 @@ impl Ws2p {
         let mut published = Vec::new();
         for head in own {
             let author = HeadKey::from_line(&head.line());
-            let head = Arc::new(head);
-            if self.heads.insert(author, HeadEntry { stamp, head }) {
+            let entry = HeadEntry {
+                stamp,
+                head: Arc::new(head),
+                is_privileged: true,
+            };
+            if self.heads.insert(author, entry) {
                 published.push(author);
             }
         }

@@ -328,3 +328,36 @@ fn chain_tip_gossip_crosses_line_topology_and_terminates() {
         "gossip must have stopped"
     );
 }
+
+#[test]
+fn strangers_that_fill_the_tables_do_not_displace_a_member_or_the_node() {
+    let mut node = new_node("1", config(1));
+    let [stranger, member] = ["2", "3"].map(ScriptedPeer::new);
+    let link = stranger.handshake(&mut node, secs(0), "CONNECT");
+    node.set_members(secs(0), [member.key()].into());
+    let distant_heads = |ids: core::ops::Range<u32>, number| {
+        let prefix = format!("WS2P:HEAD:1:{}:{}", stranger.key(), stamp(number));
+        let lines = ids.map(|id| format!("{prefix}:{id:08x}:duniter:1.8.7:1"));
+        let heads = lines.map(|line| json!({ "message": line, "sig": stranger.sign(&line) }));
+        heads_frame(&Vec::from_iter(heads))
+    };
+
+    // An empty node stores any HEAD. Once it has a block, it holds back those of unknown ones.
+    for ids in [0..2_048, 2_048..4_096] {
+        node.handle_text(secs(0), link, &distant_heads(ids, 1_000_000));
+    }
+    node.set_current(secs(0), stamp(4));
+    node.handle_text(secs(0), link, &distant_heads(0..256, 2_000_000));
+    assert_eq!(
+        (node.heads().count(), node.heads.pending.len()),
+        (4_096, 256)
+    );
+
+    let head = member.head(&stamp(5).to_string(), 1);
+    node.handle_text(secs(0), link, &heads_frame(&[head]));
+    node.add_block(secs(0), stamp(5));
+    let numbers = node.heads().map(|head| head.line().stamp.number);
+    let mut near = Vec::from_iter(numbers.filter(|number| *number < 1_000_000));
+    near.sort_unstable();
+    assert_eq!(near, [4, 5]);
+}
