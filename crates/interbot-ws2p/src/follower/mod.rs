@@ -15,7 +15,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use interbot::{Instant, LinkId};
+use interbot::internal::util::token_bucket::TokenBucket;
+use interbot::{Instant, LinkId, Rate};
 
 use self::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
 use self::trust::Trust;
@@ -33,6 +34,9 @@ const BLOCKS_PER_REQUEST: u64 = 50;
 /// How many blocks before the local blockchain tip a download restarts when the peer is on another
 /// fork, in order to find the common ancestor.
 const FORK_WINDOW: u64 = 100;
+/// The rate, in KiB, at which documents are relayed that any stranger can supply (WS-16). Each goes
+/// to every peer, so a flood would otherwise fill the send queues of the slower ones.
+const RELAY_RATE: Rate = Rate::new(64, 2_048);
 
 /// The purpose of a pending request.
 enum Purpose {
@@ -124,6 +128,7 @@ struct SyncLink {
 /// from a *source*, which is an address that the host [names](Self::add_source), or if the issuer
 /// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
 /// memory, and 1,000 pending documents of each kind: identities, certifications and memberships.
+/// Apart from the blocks of its chain, it relays 64 KiB of documents per second, or 2 MiB at once.
 ///
 /// It asks each peer for its tip every minute, and closes the link of one that has stopped
 /// responding (WS-40).
@@ -174,6 +179,7 @@ pub struct Follower {
     has_caught_up: bool,
     /// The links that have met an obstacle, and have delivered no block since.
     obstructed: BTreeSet<LinkId>,
+    relay_limiter: TokenBucket,
     next_refresh: Instant,
     events: VecDeque<FollowerEvent>,
 }
@@ -192,6 +198,7 @@ impl Follower {
             orphans: BTreeMap::new(),
             has_caught_up: false,
             obstructed: BTreeSet::new(),
+            relay_limiter: TokenBucket::new(RELAY_RATE, now),
             next_refresh: now + REFRESH_INTERVAL,
             events: VecDeque::new(),
         }
@@ -314,7 +321,7 @@ impl Follower {
                 let is_new = self.chain.pool.insert(&document);
                 if is_new {
                     self.report(&document);
-                    node.publish(now, &document);
+                    self.relay_within_limit(now, node, &document);
                 }
             }
 
@@ -580,6 +587,15 @@ impl Follower {
         self.events.push_back(FollowerEvent::Accepted(document));
     }
 
+    /// Relays a document, unless earlier ones have used up [`RELAY_RATE`].
+    fn relay_within_limit(&mut self, now: Instant, node: &mut Ws2p, document: &Document) {
+        if self.relay_limiter.try_consume(now) {
+            let further_kib = document.json().len() / 1_024;
+            self.relay_limiter.consume(now, further_kib as u32);
+            node.publish(now, document);
+        }
+    }
+
     /// Continues the download after a response or, if it has ended, announces its result.
     fn resume(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
         self.fetch(now, node, link, false);
@@ -700,7 +716,8 @@ impl Follower {
                 continue;
             }
 
-            node.publish(now, &block);
+            // A stranger can replay any old block as an orphan.
+            self.relay_within_limit(now, node, &block);
             if !self.chain.contains(&block.stamp()) {
                 self.report(&block);
                 node.add_block(now, block.stamp());

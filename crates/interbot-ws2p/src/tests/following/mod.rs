@@ -186,6 +186,34 @@ fn link_is_replaced_if_the_source_vanishes_before_its_first_response() {
     assert_eq!(net.blocks(1), 2);
 }
 
+#[test]
+fn flood_of_documents_is_relayed_only_up_to_the_rate_limit() {
+    let mut node = new_node("1", config(1));
+    let mut follower = Follower::new(secs(0));
+    let [stranger, peer] = ["2", "3"].map(ScriptedPeer::new);
+    let link = stranger.handshake(&mut node, secs(0), "CONNECT");
+    peer.handshake(&mut node, secs(0), "CONNECT");
+    actions(&mut node);
+
+    // Each transaction has almost 200 KiB.
+    let mut count_relayed = |second, flood: core::ops::Range<u8>| {
+        for index in flood {
+            let json = stranger.transaction(100, &index.to_string()).to_string();
+            node.handle_text(
+                secs(second),
+                link,
+                &frame::push("TRANSACTION", "transaction", &json),
+            );
+        }
+        for event in events(&mut node) {
+            follower.handle_event(secs(second), &mut node, event);
+        }
+        actions(&mut node).len()
+    };
+    assert_eq!(count_relayed(0, 0..15), 11);
+    assert_eq!(count_relayed(3, 15..18), 1);
+}
+
 /// Runs a node with blocks 10 to 19 for five minutes. Its only peer responds to the first
 /// `responses` requests with block 5. Returns whether they are still linked, and the events.
 fn run_with_stale_peer(keyword: &str, mut responses: usize) -> (bool, Vec<FollowerEvent>) {
