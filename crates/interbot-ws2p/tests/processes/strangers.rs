@@ -1,4 +1,5 @@
-//! A stranger cannot get its own blocks adopted or relayed, or make its keys members (WS-37).
+//! A stranger cannot get its own blocks adopted or relayed, or make its keys members (WS-37), or
+//! fill the node's memory by not reading.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ struct Stranger {
 }
 
 impl Stranger {
-    fn connect(target: &NodeProcess) -> Self {
+    fn connect(target: &NodeProcess, seed: u8) -> Self {
         let stream = TcpStream::connect(&target.address).expect("the node listens");
         stream
             .set_read_timeout(Some(EVENT_TIMEOUT))
@@ -26,7 +27,7 @@ impl Stranger {
         let (socket, _) =
             tungstenite::client(target.v1(), stream).expect("the node accepts a WebSocket");
         let (identity, config) = (
-            Identity::from_seed([1; 32]),
+            Identity::from_seed([seed; 32]),
             Ws2pConfig::new("g1", Ws2pId(1)),
         );
         let mut node = Ws2p::new(
@@ -68,12 +69,24 @@ impl Stranger {
         }
     }
 
+    fn send(&mut self, frame: &Value) {
+        self.socket
+            .send(Message::text(frame.to_string()))
+            .expect("the link is open");
+    }
+
+    /// Requests the whole chain, which has about 400 KB, this many times, and reads nothing.
+    fn request_chain(&mut self, times: usize) {
+        let body =
+            json!({ "name": "BLOCKS_CHUNK", "params": { "count": BLOCKS, "fromNumber": 0 } });
+        for _ in 0..times {
+            self.send(&json!({ "reqId": "1", "body": body }));
+        }
+    }
+
     /// Pushes a frame, and waits until the peer has handled it.
     fn push(&mut self, body: Value) {
-        let frame = json!({ "body": body }).to_string();
-        self.socket
-            .send(Message::text(frame))
-            .expect("the link is open");
+        self.send(&json!({ "body": body }));
         self.node
             .send_request(Instant::ZERO, self.link, Query::Current);
         self.run_until(|event| matches!(event, Ws2pEvent::Response { .. }));
@@ -91,10 +104,7 @@ impl Stranger {
         };
 
         let body = respond(&request["body"]);
-        let response = json!({ "resId": request["reqId"], "body": body });
-        self.socket
-            .send(Message::text(response.to_string()))
-            .expect("the link is open");
+        self.send(&json!({ "resId": request["reqId"], "body": body }));
     }
 
     fn push_block(&mut self, block: &Value) {
@@ -132,7 +142,7 @@ fn pushed_blocks_of_strangers_are_not_relayed_and_make_no_members() {
         unreachable!()
     };
 
-    let mut stranger = Stranger::connect(&hub);
+    let mut stranger = Stranger::connect(&hub, 1);
     let mut last = tip.clone();
     for seed in 100..120 {
         last = block(seed, Some(&last));
@@ -193,7 +203,7 @@ fn chain_of_a_stranger_is_downloaded_only_by_a_node_that_was_told_to_dial_it() {
     // Even then, the issuers do not become members.
     let mut follower = start_with_chain(dir.path(), "follower", &["--dial", &stranger.v1()]);
     follower.wait("document", &json!({ "blockstamp": blockstamp(forged) }));
-    Stranger::connect(&follower).push_head(119, forged);
+    Stranger::connect(&follower, 1).push_head(119, forged);
     assert!(
         heads(&follower)
             .iter()
@@ -206,7 +216,7 @@ fn peer_that_contradicts_its_probes_gets_no_second_search() {
     let dir = tempfile::tempdir().unwrap();
     let node = NodeProcess::start(dir.path(), "node", &[]);
     let tip = extended(&[], 100, 20).pop().unwrap();
-    let mut stranger = Stranger::connect(&node);
+    let mut stranger = Stranger::connect(&node, 1);
 
     let mut downloads = 0;
     while downloads < 2 {
@@ -220,4 +230,25 @@ fn peer_that_contradicts_its_probes_gets_no_second_search() {
         });
     }
     node.wait_for_diagnostic("it does not store block 1,");
+}
+
+#[test]
+fn queue_of_a_closed_link_is_discarded_if_the_peer_does_not_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = start_with_chain(dir.path(), "node", &[]);
+    let mut stranger = Stranger::connect(&node, 1);
+    stranger.request_chain(90);
+
+    // A ban closes the link with a close frame, which is queued behind the responses.
+    for _ in 0..5 {
+        stranger.send(&json!({ "body": { "heads": [] } }));
+    }
+    node.wait("closed", &json!({}));
+
+    // Writing fails once the node has dropped the socket.
+    let deadline = std::time::Instant::now() + EVENT_TIMEOUT;
+    while stranger.socket.send(Message::text("{}")).is_ok() {
+        assert!(std::time::Instant::now() < deadline, "the socket is open");
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }

@@ -251,8 +251,10 @@ impl Host {
                     self.send(link, Message::binary(bytes.to_vec()))
                 }
                 Ws2pAction::Close { link, is_abrupt } => {
-                    if let Some(writer) = self.writers.remove(&link) {
-                        writer.close(is_abrupt);
+                    if let Some(writer) = self.writers.get_mut(&link)
+                        && (is_abrupt || !writer.close(link, self.inputs.clone()))
+                    {
+                        self.writers.remove(&link);
                     }
                 }
                 Ws2pAction::HandleRequest {

@@ -18,7 +18,7 @@ use tokio_tungstenite::{MaybeTlsStream, WebSocketStream};
 
 use crate::dialler::Dialler;
 
-/// How long a socket stays open after its close frame was sent.
+/// How long a socket stays open after its close frame was queued.
 const CLOSE_LINGER: Duration = Duration::from_secs(2);
 /// Maximum number of bytes queued for one peer.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
@@ -75,15 +75,20 @@ impl Writer {
         queued_bytes <= MAX_QUEUED_BYTES && self.frames.send(frame).is_ok()
     }
 
-    pub(crate) fn close(mut self, is_abrupt: bool) {
+    /// Queues a close frame, and reports `link` as closed a little later, even if the peer never
+    /// reads it. Returns `false` if the socket is not open.
+    pub(crate) fn close(&mut self, link: LinkId, inputs: mpsc::Sender<Input>) -> bool {
+        let timer = tokio::spawn(async move {
+            tokio::time::sleep(CLOSE_LINGER).await;
+            let _ = inputs.send(Input::Closed(link)).await;
+        });
+        self.tasks.push(timer.abort_handle());
+
         let close_frame = CloseFrame {
             code: CloseCode::Normal,
             reason: "".into(),
         };
-        if !is_abrupt && self.frames.send(Message::Close(Some(close_frame))).is_ok() {
-            // The writer task ends after the close frame, and then aborts the reader.
-            self.tasks.clear();
-        }
+        self.send(Message::Close(Some(close_frame)))
     }
 }
 
@@ -130,8 +135,7 @@ pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>
     let queued_bytes = Arc::<AtomicUsize>::default();
     let (sink, stream) = (*socket).split();
     let reader = tokio::spawn(read(link, stream, inputs)).abort_handle();
-    let writer =
-        tokio::spawn(write(sink, queue, queued_bytes.clone(), reader.clone())).abort_handle();
+    let writer = tokio::spawn(write(sink, queue, queued_bytes.clone())).abort_handle();
     Writer {
         frames,
         queued_bytes,
@@ -164,22 +168,14 @@ async fn write<S>(
     mut sink: futures_util::stream::SplitSink<WebSocketStream<S>, Message>,
     mut queue: mpsc::UnboundedReceiver<Message>,
     queued_bytes: Arc<AtomicUsize>,
-    reader: AbortHandle,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Some(message) = queue.recv().await {
-        let is_last = message.is_close();
         let length = message.len();
         if sink.send(message).await.is_err() {
             return;
         }
-        if is_last {
-            break;
-        }
         queued_bytes.fetch_sub(length, Ordering::Relaxed);
     }
-
-    tokio::time::sleep(CLOSE_LINGER).await;
-    reader.abort();
 }
