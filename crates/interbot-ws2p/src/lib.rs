@@ -3,7 +3,7 @@
 //! [`Ws2p`] is the state machine of one node. It authenticates peers, manages links, verifies and
 //! floods documents, gossips HEADs (signed chain tips), and matches requests with responses. It
 //! supports version 1, which Duniter 1.8 uses, and, experimentally, the draft version 2. The
-//! [specification](spec) defines the rules that comments cite as WS-1 to WS-40.
+//! [specification](spec) defines the rules that comments cite as WS-1 to WS-41.
 //!
 //! The state machine stores no blocks. A host without a chain of its own adds a [`Follower`], which
 //! downloads, stores and relays them. To remember peers across restarts, call

@@ -1,5 +1,5 @@
 //! A stranger cannot get its own blocks adopted or relayed, or make its keys members (WS-37), or
-//! fill the node's memory by not reading.
+//! fill the node's memory by not reading (WS-41).
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -251,4 +251,21 @@ fn queue_of_a_closed_link_is_discarded_if_the_peer_does_not_read() {
         assert!(std::time::Instant::now() < deadline, "the socket is open");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn peers_that_do_not_read_share_one_limit_for_their_queues() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = start_with_chain(dir.path(), "node", &[]);
+    let mut reader = Stranger::connect(&node, 1);
+
+    // Each asks for less than 40 MB.
+    let mut strangers = [2, 3, 4, 5, 6].map(|seed| Stranger::connect(&node, seed));
+    for stranger in &mut strangers {
+        stranger.request_chain(90);
+    }
+    node.wait("closed", &json!({}));
+
+    // The node still responds to a peer that reads.
+    reader.push(json!({}));
 }

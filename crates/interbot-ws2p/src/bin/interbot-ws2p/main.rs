@@ -34,8 +34,11 @@ use crate::peer_file::{PeerFile, SAVE_INTERVAL};
 use crate::report::Reporter;
 use crate::sockets::{Clock, Input, Writer};
 
-/// Capacity of the input queue. When it is full, the socket tasks wait.
-const INPUT_QUEUE_CAPACITY: usize = 256;
+/// Capacity of the input queue. When it is full, the socket tasks wait. It is small, because an
+/// input can have 8 MiB, or cause a response of that size.
+const INPUT_QUEUE_CAPACITY: usize = 16;
+/// Maximum number of bytes that are queued for all peers together.
+const MAX_QUEUED_BYTES: usize = 128 << 20;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -293,9 +296,17 @@ impl Host {
             .get(&link)
             .is_some_and(|writer| !writer.send(frame))
         {
-            // The peer is not reading and its send queue is full.
-            self.writers.remove(&link);
-            self.node.handle_disconnected(self.clock.now(), link);
+            self.handle_input(Input::Closed(link));
+        }
+
+        // Dropping the longest queue frees at least as much as this frame has added.
+        let queues = self.writers.iter();
+        let queues = queues.map(|(link, writer)| (writer.queued_bytes(), *link));
+        let total: usize = queues.clone().map(|(bytes, _)| bytes).sum();
+        if total > MAX_QUEUED_BYTES
+            && let Some((_, longest)) = queues.max()
+        {
+            self.handle_input(Input::Closed(longest));
         }
     }
 

@@ -20,8 +20,6 @@ use crate::dialler::Dialler;
 
 /// How long a socket stays open after its close frame was queued.
 const CLOSE_LINGER: Duration = Duration::from_secs(2);
-/// Maximum number of bytes queued for one peer.
-const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
@@ -68,11 +66,14 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Queues a frame. Returns `false` if the queue is full or the socket is closed.
+    /// Queues a frame. Returns `false` if the socket is closed.
     pub(crate) fn send(&self, frame: Message) -> bool {
-        let queued_bytes =
-            self.queued_bytes.fetch_add(frame.len(), Ordering::Relaxed) + frame.len();
-        queued_bytes <= MAX_QUEUED_BYTES && self.frames.send(frame).is_ok()
+        self.queued_bytes.fetch_add(frame.len(), Ordering::Relaxed);
+        self.frames.send(frame).is_ok()
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued_bytes.load(Ordering::Relaxed)
     }
 
     /// Queues a close frame, and reports `link` as closed a little later, even if the peer never
