@@ -6,6 +6,7 @@ use interbot_testkit::network::{Input, Link, LinkConfig, TestNetwork};
 
 use super::*;
 use crate::tests::net::Frame;
+use crate::v2::Payload;
 
 const LATENCY: Duration = Duration::from_millis(40);
 /// How often a stranger connects. That is just before a request to it would time out.
@@ -38,6 +39,9 @@ pub(super) enum Role {
     Silent(usize),
     /// Keeps connecting to this host, accepts connections, and sends each frame back.
     Echo(usize),
+    /// Keeps linking with this host under new keys, in either version, and pushes documents
+    /// while the host awaits its tip, and so accepts the longest frames.
+    Pusher(usize),
 }
 
 /// What a host keeps across restarts.
@@ -183,6 +187,18 @@ impl Network {
                 node.dial(now, &url(target));
                 node
             }
+            Role::Pusher(target) => {
+                let identity = Identity::from_seed(seed);
+                let mut config = config(0);
+                config.v2 = Some(V2Config::default());
+                let mut node = Ws2p::new(Arc::new(RustCrypto), &identity, config, seed, now);
+                if self.env.rng.bool() {
+                    node.dial(now, &url(target));
+                } else {
+                    node.dial_v2(now, &(url(target) + "/v2"));
+                }
+                node
+            }
             Role::Echo(target) => {
                 self.open(index, &url(target));
                 return;
@@ -279,6 +295,59 @@ impl Network {
         }
     }
 
+    /// Pushes any JSON as a document, on a link of either version.
+    fn push(&mut self, index: usize, link: LinkId, kind: DocumentKind, json: String) {
+        let node = &mut self.processes.get_mut(&index).unwrap().node;
+        if node.links.get(&link).is_some_and(LinkState::is_v2) {
+            let payload = match kind {
+                DocumentKind::Block => Payload::Blocks,
+                DocumentKind::Identity => Payload::PendingIdentities,
+                _ => Payload::PendingTxs,
+            };
+            node.send_payload(link, payload(vec![json]));
+        } else {
+            node.send(
+                link,
+                frame::push(kind.name(), kind.json_key(), &json).into(),
+            );
+        }
+    }
+
+    /// Pushes documents that are validly signed, but that `target` must not pass on as they are.
+    fn push_at_random(&mut self, index: usize, link: LinkId, target: usize) {
+        let author = ScriptedPeer::new("2");
+        let name = self.env.rng.u64(..).to_string();
+        if self.env.rng.u8(..4) == 0 {
+            let transaction = author.transaction(self.env.rng.usize(..700), &name);
+            self.push(
+                index,
+                link,
+                DocumentKind::Transaction,
+                transaction.to_string(),
+            );
+        } else {
+            let identity = self.pad(&author.pending_identity(&name).to_string());
+            self.push(index, link, DocumentKind::Identity, identity);
+        }
+
+        // The stranger is the first to deliver a member's block that the target lacks.
+        let issued = self.hosts.iter().map(|host| host.blocks).max().unwrap();
+        if self.env.is_up(target) && self.blocks(target) < issued {
+            let block = self.pad(CHAIN[self.blocks(target)].json());
+            self.push(index, link, DocumentKind::Block, block);
+        }
+    }
+
+    /// Adds a field that is too long for a push, or nested as deeply as the JSON parser allows.
+    fn pad(&mut self, document: &str) -> String {
+        let padding = if self.env.rng.bool() {
+            format!(r#""{}""#, "x".repeat(MAX_FRAME_LEN))
+        } else {
+            "[".repeat(126) + &"]".repeat(126)
+        };
+        format!(r#"{{"padding":{padding},{}"#, &document[1..])
+    }
+
     fn execute(&mut self, index: usize, action: Ws2pAction) {
         let now = self.now();
         let host = &self.hosts[index];
@@ -311,6 +380,8 @@ impl Network {
                 self.requests.push(query);
                 if host.role == Role::Honest {
                     node.reply_from_store(now, link, &request, query, follower.store());
+                } else if let Role::Pusher(target) = host.role {
+                    self.push_at_random(index, link, target);
                 } else if query == Query::Current {
                     node.reply(now, link, &request, &Reply::Body(FAR_BLOCK.clone()));
                 }
@@ -325,6 +396,12 @@ impl Network {
                     }
                 }
                 if let Ws2pEvent::Disconnected { reason, .. } = event {
+                    // No stranger here sends a frame that is too large or malformed itself.
+                    let malformed = DisconnectReason::Protocol(ProtocolError::Malformed);
+                    assert!(
+                        reason != DisconnectReason::FrameTooLarge && reason != malformed,
+                        "host {index} has refused a frame: {reason:?}"
+                    );
                     self.disconnects.push(reason);
                 }
                 follower.handle_event(now, node, event);

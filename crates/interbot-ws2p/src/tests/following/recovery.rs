@@ -1,5 +1,6 @@
-//! Whatever the start order, crashes, outages and aliases, and despite silent and echoing
-//! strangers, every node reaches its source's tip, and none ever links with itself.
+//! Whatever the start order, crashes, outages and aliases, and despite strangers that are silent,
+//! echo or push, every node reaches its source's tip. None ever links with itself, or sends a frame
+//! that another refuses.
 //!
 //! `INTERBOT_SEED` repeats one seed.
 
@@ -56,6 +57,9 @@ fn random_hosts(rng: &mut Rng, nodes: usize) -> Vec<Host> {
     if rng.u8(..3) == 0 {
         let silent = Host::stranger(Role::Silent(rng.usize(1..nodes)));
         hosts.extend([silent.clone(), silent]);
+    }
+    if rng.u8(..3) == 0 {
+        hosts.push(Host::stranger(Role::Pusher(rng.usize(..nodes))));
     }
     hosts
 }
