@@ -98,7 +98,10 @@ pub(super) struct ScriptedPeer {
 
 impl ScriptedPeer {
     pub(super) fn new(name: &str) -> Self {
-        let identity = test_identity(name);
+        Self::with_identity(test_identity(name))
+    }
+
+    fn with_identity(identity: Identity) -> Self {
         Self {
             signer: identity.signer(&RustCrypto),
             identity,

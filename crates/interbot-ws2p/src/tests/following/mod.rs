@@ -1,5 +1,6 @@
 //! Tests of [`Follower`], and of the links to its sources (WS-12, WS-37, WS-38, WS-40).
 
+mod limits;
 mod net;
 mod recovery;
 

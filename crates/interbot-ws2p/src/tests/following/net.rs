@@ -80,9 +80,9 @@ impl Host {
     }
 }
 
-struct Process {
-    node: Ws2p,
-    follower: Follower,
+pub(super) struct Process {
+    pub(super) node: Ws2p,
+    pub(super) follower: Follower,
     connections: BTreeMap<LinkId, Link>,
 }
 
@@ -118,10 +118,12 @@ pub(super) struct Network {
     pub(super) events: Vec<(usize, FollowerEvent)>,
     /// The requests that any host has received.
     pub(super) requests: Vec<Query>,
+    /// The outcomes of the honest hosts' requests.
+    pub(super) responses: Vec<Response>,
     /// Why the honest hosts have closed or lost their links.
     pub(super) disconnects: Vec<DisconnectReason>,
     /// The running hosts, except those that echo.
-    processes: BTreeMap<usize, Process>,
+    pub(super) processes: BTreeMap<usize, Process>,
 }
 
 impl Network {
@@ -133,6 +135,7 @@ impl Network {
             crash_detection: CrashDetection::Immediate,
             events: Vec::new(),
             requests: Vec::new(),
+            responses: Vec::new(),
             disconnects: Vec::new(),
             processes: BTreeMap::new(),
         }
@@ -164,7 +167,7 @@ impl Network {
         self.flush(host);
     }
 
-    fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         Instant::ZERO + self.env.now()
     }
 
@@ -394,6 +397,9 @@ impl Network {
                     if host.peer_file.is_some() {
                         node.request_peers(now, link);
                     }
+                }
+                if let Ws2pEvent::Response { response, .. } = &event {
+                    self.responses.push(response.clone());
                 }
                 if let Ws2pEvent::Disconnected { reason, .. } = event {
                     // No stranger here sends a frame that is too large or malformed itself.
