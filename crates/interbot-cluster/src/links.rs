@@ -311,8 +311,14 @@ impl Cluster {
             return Ok(());
         }
 
-        let is_duplicate =
-            |link_state: &ClusterLink| link_state.peer == peer && link_state.purpose == purpose;
+        // G-2: this bot's dial may hang at the peer's firewall, so it takes precedence only once it
+        // is open. Until then both links stay, and the peer closes its own if the dial arrives.
+        let has_precedence = !is_dialled && self.own_id < peer;
+        let is_duplicate = |link_state: &ClusterLink| {
+            link_state.peer == peer
+                && link_state.purpose == purpose
+                && (link_state.is_open || !has_precedence)
+        };
         let Some((old, link_state)) = self
             .links
             .iter()
@@ -321,9 +327,7 @@ impl Cluster {
             return Ok(());
         };
 
-        let is_crossing = link_state.is_dialled != is_dialled;
-        let is_dialled_by_lower_id = (self.own_id < peer) == is_dialled;
-        if is_crossing && !is_dialled_by_lower_id {
+        if has_precedence && link_state.is_dialled {
             debug!(%peer, ?purpose, "keeping the link that the lower id dialled");
             return Err(CloseCode::AlreadyConnected);
         }

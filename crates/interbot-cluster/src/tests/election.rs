@@ -262,6 +262,47 @@ fn member_list_is_updated_when_member_address_changes() {
 }
 
 #[test]
+fn restarted_member_links_at_once_while_the_controller_is_dialling_it() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.dials_hang = true;
+    let mut bots = [net.add(), net.add(), net.add()];
+    bots.sort_by_key(|bot| net.id(*bot));
+    let [lower, controller, higher] = bots;
+    for bot in [controller, lower, higher] {
+        net.join(bot);
+        net.run_for(10 * SECOND);
+    }
+
+    for member in [lower, higher] {
+        let key = net.id(member);
+        let links = |net: &ClusterNetwork| -> Vec<bool> {
+            let links = net.cluster(controller).links.values();
+            let links = links.filter(|link_state| link_state.peer == key);
+            links.map(|link_state| link_state.is_open).collect()
+        };
+
+        // The controller's dial hangs.
+        net.crash(member);
+        net.run_for(10 * SECOND);
+        assert_eq!(links(&net), [false]);
+        net.start(member);
+        net.run_for(SECOND / 2);
+        assert!(links(&net).contains(&true), "{member} is locked out");
+
+        // Both dials arrive, and one link remains.
+        net.crash(member);
+        net.run_for(20 * SECOND);
+        net.start(member);
+        let address = (net.bots[member].ip, 7700).into();
+        net.with(controller, |cluster, _| {
+            cluster.dial(key, address, LinkPurpose::Member, &[])
+        });
+        net.run_for(SECOND / 2);
+        assert_eq!(links(&net), [true]);
+    }
+}
+
+#[test]
 fn member_list_is_not_sent_before_it_is_durable() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(3);

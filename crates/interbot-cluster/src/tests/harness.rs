@@ -28,7 +28,7 @@ const FIRST_IP: u32 = 0x0a00_0001;
 /// The one-way latency between any two bots.
 pub(super) const LATENCY: Duration = Duration::from_millis(40);
 const DISK_LATENCY: Duration = Duration::from_millis(5);
-/// How long a dial to an unreachable address takes to fail.
+/// How long a dial to an unreachable address takes to fail, unless it hangs.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one simulated bot sends to another: a handshake or a protocol message.
@@ -113,6 +113,9 @@ pub(super) struct ClusterNetwork {
     pub(super) is_checked: bool,
     /// The maximum random delay that is added to each dial, and to the latency of each new link.
     pub(super) jitter: Duration,
+    /// Whether a dial to an unreachable address gets no response, as at a home router. Otherwise it
+    /// is rejected.
+    pub(super) dials_hang: bool,
 }
 
 /// Returns the type number of an encoded message, which is the first element of its CBOR array.
@@ -138,6 +141,7 @@ impl ClusterNetwork {
             traffic: BTreeMap::new(),
             is_checked: true,
             jitter: Duration::ZERO,
+            dials_hang: false,
         };
         net.add();
         net
@@ -335,6 +339,7 @@ impl ClusterNetwork {
                 self.env
                     .send_datagram(from, to, 3 * LATENCY + jitter, Frame::Handshake(handshake));
             }
+            _ if self.dials_hang => {}
             _ => self.env.schedule(
                 from,
                 DIAL_TIMEOUT + jitter,
@@ -435,7 +440,7 @@ impl Simulation for ClusterNetwork {
                 message: Frame::Handshake(handshake),
                 ..
             } => {
-                if self.is_still_dialling(bot, &handshake) {
+                if self.is_still_dialling(bot, &handshake) && !self.dials_hang {
                     self.env
                         .schedule(bot, LATENCY, DialResult::Failed(handshake.link_id, None));
                 }
