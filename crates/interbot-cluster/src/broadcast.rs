@@ -39,7 +39,9 @@ fn message_id(message: &[u8]) -> MessageId {
 impl Cluster {
     /// Handles a new link to another cluster's controller.
     pub(super) fn handle_controller_link_up(&mut self, link: LinkId, round_trip: Duration) {
-        if !self.is_relay() {
+        if self.is_relay() {
+            self.send_observed_address(link);
+        } else {
             self.plumtree
                 .handle_link_up(self.now.instant, link, round_trip);
             self.send_controllers_to_backup();

@@ -124,7 +124,8 @@ impl Cluster {
     }
 
     /// Handles the relay's REFERRAL message, which lists the cluster members to dial in order to
-    /// join. An empty list means that no cluster has capacity.
+    /// join. An empty list means that no cluster has capacity. To a controller, the message only
+    /// reports its address (G-29).
     pub(super) fn handle_referral(
         &mut self,
         link: LinkId,
@@ -132,8 +133,12 @@ impl Cluster {
         controller: BotId,
         entry_points: Vec<ClusterMember>,
     ) {
-        if own_entry.key != self.own_id || self.membership.is_some() {
-            debug!(?link, "dropping unexpected REFERRAL");
+        if own_entry.key != self.own_id {
+            debug!(?link, "dropping REFERRAL for another bot");
+            return;
+        }
+        if let Some(membership) = &mut self.membership {
+            membership.observed_address = Some(own_entry.address);
             return;
         }
 

@@ -339,6 +339,9 @@ impl Cluster {
         for last_seen in membership.last_seen.values_mut() {
             *last_seen = (now, DirectoryVersion::default());
         }
+
+        // This bot may have moved since an earlier term as the controller.
+        membership.observed_address = None;
         self.publish_directory(next, votes);
     }
 

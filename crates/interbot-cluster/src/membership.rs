@@ -22,7 +22,7 @@ use super::directory::{
 use super::election::{Election, Lease, Term, is_majority};
 use super::events::ClusterEvent;
 use super::joining::JoinState;
-use super::links::{ClusterLink, LinkPurpose};
+use super::links::LinkPurpose;
 use super::message::{Applicant, ClusterMessage};
 use super::{AfterPersist, Cluster, MEMBERSHIP_KEY, Timer};
 
@@ -63,6 +63,8 @@ pub(super) struct ClusterMembership {
     /// The most recent cluster controller against which this bot has seen proof of Byzantine
     /// behaviour.
     pub(super) convicted: Option<BotId>,
+    /// The address at which the relay has last seen this bot since it became the controller.
+    pub(super) observed_address: Option<SocketAddr>,
 }
 
 impl ClusterMembership {
@@ -85,6 +87,7 @@ impl ClusterMembership {
             campaign_started_at: now,
             votes_requested_at: now,
             convicted: None,
+            observed_address: None,
         }
     }
 
@@ -317,33 +320,45 @@ impl Cluster {
         }
     }
 
-    /// Finds a cluster member that has connected from a new address, and returns its member list
-    /// entry with that address. A private IP address never replaces a public one (G-29).
+    /// Finds a member with a new address, and returns its entry with that address (G-29). The relay
+    /// observes the controller's address, and the controller those of the other members.
     fn moved_member(&self) -> Option<ClusterMember> {
-        if !self.config.checks_addresses {
-            return None;
-        }
+        let membership = self.membership.as_ref()?;
+        let directory = &membership.signed.directory;
 
-        let directory = self.directory()?;
-        let is_inbound_member = |link_state: &&ClusterLink| {
-            link_state.purpose == LinkPurpose::Member
-                && link_state.is_open
-                && !link_state.is_dialled
-        };
-        self.links
+        let own = membership
+            .observed_address
+            .map(|address| (self.own_id, address));
+        let others = self
+            .links
             .values()
-            .filter(is_inbound_member)
-            .find_map(|link_state| {
-                let member = directory.get(&link_state.peer)?;
-                let ip = link_state.address.ip().to_canonical();
-                let has_moved =
-                    ip != member.address.ip() && (is_public(ip) || !is_public(member.address.ip()));
-                let address = SocketAddr::new(ip, member.address.port());
-                (has_moved && self.prefix_has_room(&member.key, ip)).then(|| ClusterMember {
-                    address,
-                    ..member.clone()
-                })
+            .filter(|link_state| {
+                self.config.checks_addresses
+                    && link_state.purpose == LinkPurpose::Member
+                    && link_state.is_open
+                    && !link_state.is_dialled
             })
+            .filter_map(|link_state| {
+                let port = directory.get(&link_state.peer)?.address.port();
+                let ip = link_state.address.ip().to_canonical();
+                Some((link_state.peer, SocketAddr::new(ip, port)))
+            });
+
+        own.into_iter().chain(others).find_map(|(key, address)| {
+            let member = directory.get(&key)?;
+
+            // An observer in the same private network sees an address that the others cannot dial.
+            // A sole member takes it anyway, as it would when creating a cluster.
+            let is_usable = is_public(address.ip())
+                || !is_public(member.address.ip())
+                || directory.members.len() == 1;
+            let has_moved =
+                address != member.address && is_usable && self.prefix_has_room(&key, address.ip());
+            has_moved.then(|| ClusterMember {
+                address,
+                ..member.clone()
+            })
+        })
     }
 
     /// Signs and adopts a new member list, which is sent to the members once it is durable.

@@ -134,7 +134,7 @@ pub(super) enum ClusterMessage {
     Availability(Applicant),
     /// Lists the members that a joining bot can dial to enter `controller`'s cluster, or none if
     /// there is no room. A controller sends this message to the bootstrap relay, and the relay
-    /// sends it to the joining bot.
+    /// sends it to the joining bot. The relay also uses it to tell a controller its address (G-29).
     Referral {
         applicant: ClusterMember,
         controller: BotId,

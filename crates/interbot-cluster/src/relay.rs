@@ -1,8 +1,8 @@
 //! The relay, a bootstrap server that refers joining bots (applicants) to clusters with room for
 //! them (G-4).
 //!
-//! The relay is untrusted and certifies nothing. A Byzantine relay can refuse an applicant, refer
-//! it to a cluster of the attacker's choice, and choose the controllers that a controller dials.
+//! The relay is untrusted and certifies nothing. Section 2 of the specification lists what a
+//! Byzantine relay can do.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -149,6 +149,21 @@ impl Cluster {
             },
         );
         self.close(link, CloseCode::GoingAway);
+    }
+
+    /// Tells the controller on `link` at which address the relay sees it. Its members cannot,
+    /// because they dial the address in the directory (G-29).
+    pub(super) fn send_observed_address(&mut self, link: LinkId) {
+        let Some((_, applicant)) = self.linked_controllers().find(|(other, _)| *other == link)
+        else {
+            return;
+        };
+        let referral = ClusterMessage::Referral {
+            applicant,
+            controller: self.own_id,
+            entry_points: Vec::new(),
+        };
+        self.send(link, &referral);
     }
 
     /// Sends the peer on the link `to` the keys and addresses of a random sample of the other

@@ -1,6 +1,7 @@
 //! Elections, failover, and recovery from crashes and state loss.
 
 use alloc::vec::Vec;
+use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
@@ -240,25 +241,37 @@ fn leaving_cluster_emits_left_cluster_event_once() {
 
 #[test]
 fn member_list_is_updated_when_member_address_changes() {
-    let mut net = ClusterNetwork::new(2 * SECOND);
-    let members = net.add_members(5);
-    let moved = members[3];
-    net.crash(moved);
-    net.bots[moved].ip = [10, 9, 9, 9].into();
-    net.start(moved);
-    net.run_for(5 * SECOND);
-    for bot in members {
-        let entry = net
-            .directory(bot)
-            .and_then(|directory| directory.get(&net.id(moved)))
-            .expect("the directory lists the bot");
-        assert_eq!(entry.address.ip(), net.bots[moved].ip);
+    let private = IpAddr::from([10, 9, 9, 9]);
+    let public = IpAddr::from([93, 184, 216, 34]);
+
+    // An ordinary member, the controller, and a sole controller.
+    for (size, position) in [(5, 3), (5, 0), (1, 0)] {
+        let mut net = ClusterNetwork::new(2 * SECOND);
+        let members = net.add_members(size);
+        let moved = members[position];
+
+        let after_public = if size == 1 { private } else { public };
+        for (ip, listed) in [
+            (private, private),
+            (public, public),
+            (private, after_public),
+        ] {
+            net.bots[moved].ip = ip;
+            net.start(moved);
+            net.run_for(5 * SECOND);
+
+            let listed = Some(SocketAddr::new(listed, 7700));
+            for &bot in &members {
+                let directory = net.directory(bot).expect("the bot is in a cluster");
+                let entry = directory.get(&net.id(moved));
+                assert_eq!(entry.map(|entry| entry.address), listed);
+            }
+            assert_eq!(net.cluster(moved).address, listed);
+        }
+
+        let applicant = net.add_member();
+        assert_eq!(net.controller(applicant), members[0]);
     }
-    let cluster = net.cluster(moved);
-    assert_eq!(
-        cluster.address.map(|address| address.ip()),
-        Some(net.bots[moved].ip)
-    );
 }
 
 #[test]
