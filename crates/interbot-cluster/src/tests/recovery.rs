@@ -1,8 +1,9 @@
 //! Liveness: within [`RECOVERY_TIME`] of the last fault, the whole network works again.
 //!
-//! The bots and the relay start in any order, and then suffer crashes, suspensions, partitions and
-//! firewalls while they write to each other. A stranger takes part throughout. To repeat one
-//! schedule, set `INTERBOT_SEED`.
+//! The bots and the relay start in any order, and then suffer crashes, suspensions, partitions,
+//! firewalls and changes of address while they write to each other. In half of the schedules, dials
+//! that fail get no response. A stranger takes part throughout. To repeat one schedule, set
+//! `INTERBOT_SEED`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -49,6 +50,7 @@ impl Scenario {
         let mut net = ClusterNetwork::with_seed(30 * SECOND, seed);
         let mut rng = net.env.rng.fork();
         net.jitter = Duration::from_millis(rng.u64(..200));
+        net.dials_hang = rng.bool();
         net.max_members = [1, 2, 3, 5, 32][rng.usize(..5)];
 
         let max_friends = if rng.u8(..4) == 0 { 12 } else { 5 };
@@ -130,7 +132,7 @@ impl Scenario {
         self.rng.shuffle(&mut self.all);
         let bot = self.all[0];
 
-        match self.rng.u8(..10) {
+        match self.rng.u8(..12) {
             0 | 1 => {
                 // The bots in neither group still reach both.
                 let affected = self.rng.usize(2..=self.all.len());
@@ -139,10 +141,11 @@ impl Scenario {
             }
             2 => self.net.env.heal(&self.all, &self.all),
             3 | 4 => self.net.bots[bot].is_behind_nat ^= true,
+            5 | 6 if bot != RELAY => self.change_address(bot),
             _ if !self.net.env.is_up(bot) => self.start(bot),
-            5 => self.start(bot),
-            6 => self.net.env.suspend(bot, pause),
-            7 => self.connect_silently(bot),
+            7 => self.start(bot),
+            8 => self.net.env.suspend(bot, pause),
+            9 => self.connect_silently(bot),
             _ => self.net.crash(bot),
         }
 
@@ -150,6 +153,17 @@ impl Scenario {
         let to = self.rng.usize(self.friends.clone());
         self.write(from, to);
         self.net.run_for(pause);
+    }
+
+    /// Gives a bot a new IP address, which breaks its links.
+    fn change_address(&mut self, bot: usize) {
+        self.net.bots[bot].ip = [10, bot as u8, self.rng.u8(..), self.rng.u8(..)].into();
+
+        let links = self.net.env.links();
+        let broken: Vec<_> = links.filter(|(_, ends)| ends.contains(&bot)).collect();
+        for (link, _) in broken {
+            self.net.disconnect(link);
+        }
     }
 
     /// Connects an outsider with each kind of credentials (G-1). Where it is accepted, it says
@@ -166,18 +180,9 @@ impl Scenario {
         self.start_all_in_random_order();
         self.net.env.heal(&self.all, &self.all);
         self.net.bots[RELAY].is_behind_nat = false;
-        self.run_with_reachable_controllers(RECOVERY_TIME / 2);
 
-        // It takes one lost text to notice that a friend has forgotten a routed session (G-22).
-        for (from, to) in self.pairs() {
-            self.write(from, to);
-        }
-        self.run_with_reachable_controllers(RECOVERY_TIME / 2);
-    }
-
-    /// Runs the network. A bot keeps its firewall for good, unless it becomes a controller.
-    fn run_with_reachable_controllers(&mut self, duration: Duration) {
-        for _ in 0..duration.as_secs() {
+        // A bot keeps its firewall for good, unless it becomes a controller.
+        for _ in 0..RECOVERY_TIME.as_secs() {
             for &bot in &self.all {
                 if self.net.cluster(bot).is_controller() {
                     self.net.bots[bot].is_behind_nat = false;
