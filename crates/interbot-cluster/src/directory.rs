@@ -184,6 +184,29 @@ impl Directory {
         self.controller == *key || self.backup == Some(*key)
     }
 
+    /// Returns `true` if no honest controller can have signed both directories, because they belong
+    /// to one term and differ by more than one member for each version between them (G-10).
+    ///
+    /// A member that was offline misses versions, so it cannot demand a difference of at most one.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        if self.cluster != other.cluster
+            || self.version.term != other.version.term
+            || self.controller != other.controller
+        {
+            return false;
+        }
+
+        let steps = self.version.index.abs_diff(other.version.index);
+        if steps == 0 {
+            return self != other;
+        }
+
+        let mut changed = BTreeSet::from_iter(self.keys());
+        changed.extend(other.keys());
+        changed.retain(|key| self.get(key) != other.get(key));
+        changed.len() as u64 > u64::from(steps)
+    }
+
     /// Returns a member's rank in the order in which members stand for election: 0 for the backup
     /// controller, and then by id (G-14).
     pub(super) fn rank(&self, key: &BotId) -> u32 {

@@ -467,8 +467,8 @@ impl Cluster {
             && membership.convicted != Some(next.controller)
             && (is_same_term || (received.term > known.term && self.verify_election(&new)));
 
-        if is_same_term && received == known && new.bytes != membership.signed.bytes {
-            // G-17: the controller signed two different directories for one version.
+        if next.conflicts_with(old) {
+            // G-17: the controller has signed both.
             let directories = [membership.signed.clone(), new];
             self.convict_controller(&ClusterMessage::Equivocation(directories.into()));
         } else if is_successor && next.get(&self.own_id).is_none() {
@@ -572,17 +572,15 @@ impl Cluster {
         }
     }
 
-    /// Handles a claim that the controller signed two different member lists with one version
-    /// (EQUIVOCATION), and treats the controller as Byzantine if the proof is valid.
+    /// Handles a claim that the controller signed two conflicting member lists (EQUIVOCATION), and
+    /// treats the controller as Byzantine if the proof is valid.
     pub(super) fn handle_equivocation(&mut self, directories: Box<[SignedDirectory; 2]>) {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
         };
 
         let [first, second] = &*directories;
-        let conflicts = first.directory.cluster == second.directory.cluster
-            && first.directory.version == second.directory.version
-            && first.bytes != second.bytes;
+        let conflicts = first.directory.conflicts_with(&second.directory);
         let is_authentic = |signed: &SignedDirectory| {
             signed.directory.controller == controller && self.verify_directory(signed)
         };

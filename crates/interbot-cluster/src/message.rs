@@ -197,8 +197,7 @@ pub(super) enum ClusterMessage {
     },
     /// A text or an acknowledgement on a direct link between friends.
     Text(Segment),
-    /// Between members: proof that the controller signed two different member lists with the same
-    /// version.
+    /// Between members: proof that the controller signed two conflicting member lists (G-17).
     Equivocation(Box<[SignedDirectory; 2]>),
 }
 

@@ -413,6 +413,39 @@ fn controller_that_signs_conflicting_member_lists_is_detected() {
 }
 
 #[test]
+fn controller_that_changes_more_than_one_member_per_version_is_detected() {
+    for (steps, is_allowed) in [(1, false), (2, false), (3, true)] {
+        let mut net = ClusterNetwork::new(30 * SECOND);
+        let (members, controller) = cluster_of_five(&mut net);
+        let before = net.directory(controller).cloned();
+
+        // Change one member, and add two.
+        let mut next = before.clone().expect("the bot is in a cluster");
+        next.version.index += steps;
+        next.members[4].address.set_port(1);
+        for (key, ip) in [outsider(0), outsider(1)] {
+            let address = SocketAddr::new(ip, 1);
+            let name = "x".into();
+            next.members.push(ClusterMember { key, address, name });
+        }
+
+        // Only the backup gets the directory. The others need its proof.
+        let backup = net.backup(controller);
+        let key = net.id(backup);
+        net.with(controller, |cluster, _| {
+            let sign = |bytes: &[u8]| cluster.sign("directory", bytes);
+            let signed = SignedDirectory::new(next.clone(), Vec::new(), sign);
+            cluster.send_to_member(&key, &ClusterMessage::Directory(signed.into()))
+        });
+        net.run_for(SECOND);
+
+        let expected = if is_allowed { Some(next) } else { before };
+        assert_eq!(net.directory(backup), expected.as_ref());
+        assert_eq!(is_convicted(&net, &members, controller), !is_allowed);
+    }
+}
+
+#[test]
 fn invalid_equivocation_proof_is_ignored() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
