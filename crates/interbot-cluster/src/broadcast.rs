@@ -78,7 +78,12 @@ impl Cluster {
             });
             let has_room = self.known_controllers.len() < MAX_KNOWN_CONTROLLERS
                 || self.known_controllers.contains_key(&controller.key);
-            if !is_own_member && has_room {
+            // G-20: a second link to the relay would replace the first, again and again.
+            let is_relay = self
+                .config
+                .relay
+                .is_some_and(|(key, _)| key == controller.key);
+            if !is_own_member && !is_relay && has_room {
                 self.known_controllers.insert(controller.key, controller);
             }
         }

@@ -694,6 +694,29 @@ fn controllers_listed_on_an_inbound_link_are_ignored() {
 }
 
 #[test]
+fn relay_that_is_listed_as_a_controller_is_not_dialled_again() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.max_members = 1;
+    let stranger = net.add_member();
+    let controller = net.add_member();
+    let links = net.cluster(RELAY).links_of(LinkPurpose::Controller);
+
+    let (key, address) = net.bots[stranger].config.relay.expect("it has a relay");
+    let name = "x".into();
+    let message = ClusterMessage::Controllers([ClusterMember { key, address, name }].into());
+    net.with(stranger, |cluster, _| {
+        for (link, _) in cluster.links_of(LinkPurpose::Controller) {
+            cluster.send(link, &message);
+        }
+    });
+    net.run_for(10 * SECOND);
+
+    assert_eq!(net.cluster(controller).outbound_controller_links().len(), 1);
+    assert_eq!(net.bots[RELAY].faults, []);
+    assert_eq!(net.cluster(RELAY).links_of(LinkPurpose::Controller), links);
+}
+
+#[test]
 fn controller_with_enough_links_and_a_full_list_links_to_each_new_successor() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 1;
