@@ -329,9 +329,11 @@ impl Cluster {
         next.backup = keys
             .into_iter()
             .find(|key| *key != own_id && membership.votes.contains_key(key));
+        // Members may have been replaced during the campaign, and their votes would not all fit.
         let votes = membership
             .votes
             .iter()
+            .filter(|(key, _)| next.get(key).is_some())
             .map(|(key, signature)| (*key, *signature))
             .collect();
 

@@ -17,7 +17,8 @@ use interbot::macros::{debug, trace, warn};
 use interbot::{BotId, Instant, LinkId};
 
 use super::directory::{
-    ClusterMember, Directory, DirectoryVersion, SignedDirectory, SignedVote, vote_bytes,
+    ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory, SignedVote,
+    vote_bytes,
 };
 use super::election::{Election, Lease, Term, is_majority};
 use super::events::ClusterEvent;
@@ -140,7 +141,10 @@ impl ClusterMembership {
             .position(|member| should_remove(&member.key))
         {
             next.members.remove(index);
-        } else if let Some((key, _)) = self.arrivals.first_key_value() {
+        } else if let Some((key, _)) = self.arrivals.first_key_value()
+            // Another controller may have filled the cluster since the applicant arrived.
+            && next.members.len() < MAX_CLUSTER_SIZE
+        {
             if let Some(applicant) = self.expected.get(key) {
                 next.members.push(applicant.member.clone());
             }
