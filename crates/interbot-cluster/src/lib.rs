@@ -191,6 +191,8 @@ pub struct Cluster {
     /// The join requests for which this bot is asking the cluster controllers whether they have
     /// room. Used only if this bot is the bootstrap relay.
     pending_joins: BTreeMap<BotId, relay::PendingJoin>,
+    /// The number of the latest of those requests.
+    last_join: u64,
     /// Controllers of other clusters that this bot can dial.
     known_controllers: BTreeMap<BotId, ClusterMember>,
     /// The first controller in the relay's latest list, to which this bot keeps a link (G-20).
@@ -250,6 +252,7 @@ impl Cluster {
             membership: None,
             recent_applicants: Vec::new(),
             pending_joins: BTreeMap::new(),
+            last_join: 0,
             known_controllers: BTreeMap::new(),
             successor: None,
             plumtree: Plumtree::default(),

@@ -96,6 +96,9 @@ pub(super) struct ClusterLink {
     pub(super) address: SocketAddr,
     /// Rate limiter for the peer's messages that this bot would forward to the rest of the network.
     pub(super) receive_limit: TokenBucket,
+    /// At the relay, the number of the latest join request that this controller has answered, or
+    /// that preceded the link.
+    pub(super) answered_join: u64,
 }
 
 impl Cluster {
@@ -363,6 +366,7 @@ impl Cluster {
                 is_open: false,
                 address,
                 receive_limit,
+                answered_join: self.last_join,
             },
         );
         self.timers

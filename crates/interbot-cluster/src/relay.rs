@@ -4,7 +4,6 @@
 //! The relay is untrusted and certifies nothing. Section 2 of the specification lists what a
 //! Byzantine relay can do.
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -30,8 +29,11 @@ const CONTROLLERS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct PendingJoin {
     link: LinkId,
     applicant: ClusterMember,
-    /// Links to the controllers that have not yet reported whether their clusters have room.
-    awaited: BTreeSet<LinkId>,
+    /// The position of this request among all that the relay has forwarded.
+    number: u64,
+    /// How many controllers have not yet reported whether their clusters have room. A set of them
+    /// would take memory for each pair of an applicant and a controller.
+    awaited: usize,
     /// The cluster to which the joining bot will be referred, as its controller and the members to
     /// dial. It is chosen by reservoir sampling among the clusters that have reported free capacity
     /// so far.
@@ -57,26 +59,24 @@ impl Cluster {
         let address = SocketAddr::new(link_state.address.ip().to_canonical(), port);
         let applicant = ClusterMember { key, address, name };
 
-        let awaited: BTreeSet<LinkId> = self
-            .links_of(LinkPurpose::Controller)
-            .into_iter()
-            .map(|(link, _)| link)
-            .collect();
+        let controllers = self.links_of(LinkPurpose::Controller);
         let request = ClusterMessage::Availability(Applicant {
             member: applicant.clone(),
             nonce,
         })
         .encode();
-        for controller in &awaited {
+        for (controller, _) in &controllers {
             self.send_bytes(*controller, request.clone());
         }
 
+        self.last_join += 1;
         self.pending_joins.insert(
             key,
             PendingJoin {
                 link,
                 applicant,
-                awaited,
+                number: self.last_join,
+                awaited: controllers.len(),
                 chosen: None,
                 referrals: 0,
             },
@@ -99,16 +99,22 @@ impl Cluster {
         key: BotId,
         entry_points: Vec<ClusterMember>,
     ) {
+        let Some(link_state) = self.links.get_mut(&from) else {
+            return;
+        };
+
+        // G-4: a controller responds in the order of the requests, so it is counted at most once.
         let Some(pending) = self
             .pending_joins
             .get_mut(&key)
-            .filter(|pending| pending.awaited.contains(&from))
+            .filter(|pending| pending.number > link_state.answered_join)
         else {
             debug!(%controller, "dropping late or unsolicited REFERRAL");
             return;
         };
 
-        pending.awaited.remove(&from);
+        link_state.answered_join = pending.number;
+        pending.awaited -= 1;
         if !entry_points.is_empty() {
             // Replacing the choice with probability 1/n gives all n clusters the same chance.
             pending.referrals += 1;
@@ -123,7 +129,7 @@ impl Cluster {
     /// whether they have room or the wait for them has timed out.
     pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
         let pending = self.pending_joins.get(&key);
-        let is_due = pending.is_some_and(|pending| timed_out || pending.awaited.is_empty());
+        let is_due = pending.is_some_and(|pending| timed_out || pending.awaited == 0);
         if !is_due {
             return;
         }
