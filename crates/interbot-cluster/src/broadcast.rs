@@ -213,7 +213,13 @@ impl Cluster {
         link: LinkId,
         bytes: &[u8],
     ) -> Result<(), PeerError> {
-        let message = PlumtreeMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
+        let mut message = PlumtreeMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
+
+        // G-18: each id takes memory, and broadcasts above this rate would be dropped anyway.
+        if let PlumtreeMessage::IHave { ids } = &mut message {
+            ids.retain(|id| self.plumtree.is_cached(*id) || self.check_repair_limit(link));
+        }
+
         self.plumtree
             .handle_message(self.now.instant, link, message);
         Ok(())

@@ -96,6 +96,9 @@ pub(super) struct ClusterLink {
     pub(super) address: SocketAddr,
     /// Rate limiter for the peer's messages that this bot would forward to the rest of the network.
     pub(super) receive_limit: TokenBucket,
+    /// Rate limiter for catching up, which costs far more than the message that causes it: for the
+    /// directories that a member asks for, or the unknown broadcasts that a controller announces.
+    pub(super) repair_limit: TokenBucket,
     /// At the relay, the number of the latest join request that this controller has answered, or
     /// that preceded the link.
     pub(super) answered_join: u64,
@@ -355,7 +358,6 @@ impl Cluster {
         } else {
             MEMBER_RECEIVE_RATE
         };
-        let receive_limit = TokenBucket::new(rate, now);
 
         self.links.insert(
             link,
@@ -365,7 +367,8 @@ impl Cluster {
                 is_dialled,
                 is_open: false,
                 address,
-                receive_limit,
+                receive_limit: TokenBucket::new(rate, now),
+                repair_limit: TokenBucket::new(rate, now),
                 answered_join: self.last_join,
             },
         );
@@ -720,6 +723,14 @@ impl Cluster {
 
     pub(super) fn notify(&mut self, event: ClusterEvent) {
         self.outbox.push_back(ClusterAction::Notify(event));
+    }
+
+    /// Takes a token from the link's limit for catching up. Returns `false` if none is left.
+    pub(super) fn check_repair_limit(&mut self, link: LinkId) -> bool {
+        let now = self.now.instant;
+        self.links
+            .get_mut(&link)
+            .is_some_and(|link_state| link_state.repair_limit.try_consume(now))
     }
 
     /// Takes a token from the link's rate limit. Returns `false` if none is left.

@@ -558,7 +558,11 @@ impl Cluster {
             return;
         };
         let signed_directory = ClusterMessage::Directory(membership.signed.clone().into());
-        self.send(link, &signed_directory);
+
+        // G-11: a peer that is still behind asks again with its next ACK or REQUEST_VOTE.
+        if self.check_repair_limit(link) {
+            self.send(link, &signed_directory);
+        }
     }
 
     /// Builds an ACK message, which reports the version of this bot's stored member list and
