@@ -326,7 +326,7 @@ impl Cluster {
         if membership.expected.len() > MAX_EXPECTED
             && let Some(oldest) = oldest
         {
-            self.forget_applicant(&oldest);
+            self.reject_applicant(oldest);
         }
 
         self.timers.set(
@@ -344,9 +344,9 @@ impl Cluster {
         }
     }
 
-    /// Stops expecting a joining bot that timed out, joined another cluster or found this one full,
-    /// and closes its link. If this bot is the controller, it also notifies the members (G-8,
-    /// G-27).
+    /// Stops expecting a joining bot that timed out, was evicted, joined another cluster or found
+    /// this one full, and closes its link. If this bot is the controller, it also notifies the
+    /// members (G-8, G-27).
     pub(super) fn reject_applicant(&mut self, applicant: BotId) {
         self.forget_applicant(&applicant);
         if let Some(link) = self.link_with(&applicant, LinkPurpose::Applicant) {

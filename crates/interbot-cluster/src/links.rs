@@ -621,8 +621,13 @@ impl Cluster {
         }
 
         let desired = self.desired_links();
-        self.dial_failures
-            .retain(|key, _| desired.iter().any(|(desired, ..)| desired == key));
+        self.dial_failures.retain(|key, _| {
+            let is_desired = desired.iter().any(|(desired, ..)| desired == key);
+            if !is_desired {
+                self.timers.set(Timer::Redial(*key), None);
+            }
+            is_desired
+        });
         self.close_obsolete_links(&desired);
         self.close_surplus_controller_link();
         self.dial_missing_links(&desired);
@@ -659,7 +664,10 @@ impl Cluster {
                 (link_state.is_dialled && !is_desired(link_state)) || !is_member(&link_state.peer)
             }
             LinkPurpose::Relay => !is_desired(link_state),
-            LinkPurpose::Controller => !self.is_controller(),
+            LinkPurpose::Controller => {
+                let is_known = self.known_controllers.contains_key(&link_state.peer);
+                !self.is_controller() || (!link_state.is_open && !is_known)
+            }
             _ => false,
         };
 
