@@ -54,7 +54,7 @@ pub(super) enum JoinState {
 
 /// Returns the bytes that a joining bot signs to prove that it has connected to a member of
 /// `controller`'s cluster (G-6).
-fn arrival_bytes(nonce: &[u8; 16], controller: &BotId, applicant: &BotId) -> Vec<u8> {
+pub(super) fn arrival_bytes(nonce: &[u8; 16], controller: &BotId, applicant: &BotId) -> Vec<u8> {
     [&nonce[..], controller.as_bytes(), applicant.as_bytes()].concat()
 }
 

@@ -31,7 +31,7 @@ pub(super) const MAX_ENTRY_POINTS: usize = 3;
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
 /// Maximum length in bytes of an end-to-end encrypted message between friends. It is the sum of the
 /// longest text, the header fields, the signature and the encryption overhead.
-const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + 4 + MAX_TEXT_LEN + 64;
+pub(super) const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + 4 + MAX_TEXT_LEN + 64;
 /// The HPKE `info` of an end-to-end encrypted message between friends.
 pub(super) const SEALED_INFO: &[u8] = b"interbot cluster sealed box 1";
 

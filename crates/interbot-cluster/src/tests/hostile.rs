@@ -19,12 +19,16 @@ use crate::{ClusterEvent, Term};
 const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
 
-/// Returns the key and the address of a bot that is not part of the simulated network.
-pub(super) fn outsider(number: u32) -> (BotId, IpAddr) {
+pub(super) fn outsider_identity(number: u32) -> Identity {
     let mut seed = [9; 32];
     seed[..4].copy_from_slice(&number.to_be_bytes());
+    Identity::from_seed(seed)
+}
+
+/// Returns the key and the address of a bot that is not part of the simulated network.
+pub(super) fn outsider(number: u32) -> (BotId, IpAddr) {
     (
-        Identity::from_seed(seed).id(),
+        outsider_identity(number).id(),
         IpAddr::V4(Ipv4Addr::from(0xc000_0000 + 256 * number)),
     )
 }

@@ -2,6 +2,7 @@
 //! tests.
 
 mod election;
+mod exhaustion;
 mod friends;
 mod harness;
 mod hostile;
