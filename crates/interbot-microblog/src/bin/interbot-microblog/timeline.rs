@@ -12,17 +12,22 @@ const MAX_DEPTH: usize = 8;
 #[derive(Default)]
 pub(crate) struct Timeline {
     posts: Vec<(BlogName, BlogHash, BlogPost)>,
-    numbers: HashMap<BlogHash, usize>,
+    /// The numbers of the posts with each hash. A hash does not cover the author, so several
+    /// authors can have the same one.
+    numbers: HashMap<BlogHash, Vec<usize>>,
 }
 
 impl Timeline {
     /// Adds a post unless it is already present, and returns its number.
     pub(crate) fn add(&mut self, peer: BlogName, hash: BlogHash, post: BlogPost) -> usize {
-        if let Some(number) = self.numbers.get(&hash) {
+        let numbers = self.numbers.entry(hash).or_default();
+        let is_by_peer = |number: &&usize| self.posts[**number - 1].0 == peer;
+        if let Some(number) = numbers.iter().find(is_by_peer) {
             return *number;
         }
+
         self.posts.push((peer, hash, post));
-        self.numbers.insert(hash, self.posts.len());
+        numbers.push(self.posts.len());
         self.posts.len()
     }
 
@@ -73,10 +78,10 @@ impl Timeline {
         lines
     }
 
+    /// Returns the first post with the hash to which this one replies.
     fn parent(&self, number: usize) -> Option<usize> {
-        self.numbers
-            .get(&self.posts[number - 1].2.reply_to?)
-            .copied()
+        let (_, _, post) = &self.posts[number - 1];
+        self.numbers.get(&post.reply_to?)?.first().copied()
     }
 }
 
@@ -108,12 +113,16 @@ mod tests {
         let third = add("bob", "three", first);
         add("ann", "four", third);
         add("bob", "five", Some(BlogHash::EMPTY));
+        // An equal post is new only if it has another author.
+        add("ann", "one", None);
+        add("cleo", "one", None);
         let expected = [
             "    1  2023-01-21 12:03  ann: one",
             "    3  2023-01-21 12:03    bob: three  (reply to 1)",
             "    4  2023-01-21 12:03      ann: four  (reply to 3)",
             "    2  2023-01-21 12:03  ann: two [2J",
             "    5  2023-01-21 12:03  bob: five  (reply to an unknown post)",
+            "    6  2023-01-21 12:03  cleo: one",
         ];
         assert_eq!(timeline.threads(), expected);
     }
