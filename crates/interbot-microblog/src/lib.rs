@@ -165,7 +165,8 @@ pub enum BlogEvent {
         /// A text for people: usually the body of the server's response, truncated to 200 bytes.
         reason: String,
     },
-    /// The server is unreachable or sent an invalid response. Registration is retried with backoff.
+    /// The server is unreachable, has no room for another name, or sent an invalid response.
+    /// Registration is retried with backoff.
     ServerUnreachable,
     /// The result of [`Microblog::list_peers`]. It is empty if the request failed.
     Peers(Vec<BlogName>),

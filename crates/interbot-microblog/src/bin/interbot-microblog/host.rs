@@ -371,7 +371,9 @@ impl Host {
 /// Describes a status event for the user.
 fn describe(event: &BlogEvent) -> String {
     match event {
-        BlogEvent::ServerUnreachable => "The server is not responding; retrying.".into(),
+        BlogEvent::ServerUnreachable => {
+            "The server is not responding, or has no room for another name; retrying.".into()
+        }
         BlogEvent::KeyChanged { peer, key } => {
             let peer = sanitize(peer.as_str());
             let change = if key.is_some() { "another" } else { "no" };
