@@ -7,6 +7,8 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use interbot::Instant;
@@ -40,6 +42,9 @@ pub(super) struct Binding {
     until: Instant,
     /// Whether the peer has ever been listed. Only then is the binding stored.
     is_confirmed: bool,
+    /// An index into the server's listings: the addresses that were last listed for this name. Some
+    /// may since have expired, or passed to another name.
+    pub(super) addresses: Vec<SocketAddr>,
 }
 
 pub(super) struct Registry(BTreeMap<BlogName, Binding>);
@@ -78,6 +83,10 @@ impl Registry {
         self.0.get(name)
     }
 
+    pub(super) fn get_mut(&mut self, name: &BlogName) -> Option<&mut Binding> {
+        self.0.get_mut(name)
+    }
+
     /// Handles `POST /register`, and returns the status and the body of the response.
     pub(super) fn register(&mut self, now: Instant, body: &[u8]) -> (u16, &'static str) {
         let body = serde_json::from_slice(body).ok();
@@ -96,6 +105,7 @@ impl Registry {
                     key,
                     until: now + UNCONFIRMED_LIFETIME,
                     is_confirmed: false,
+                    addresses: Vec::new(),
                 };
                 self.0.insert(name, binding);
                 (204, "")
@@ -141,6 +151,7 @@ fn decode_line(now: Instant, line: &[u8]) -> Option<(BlogName, Binding)> {
         key,
         until: now + Duration::from_secs(line["seconds_left"].as_u64()?),
         is_confirmed: true,
+        addresses: Vec::new(),
     };
     Some((name, binding))
 }

@@ -413,18 +413,20 @@ impl Rendezvous {
     /// check.
     fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
         self.challenges.remove(&address);
+        let Some(binding) = self.names.get_mut(&name) else {
+            return;
+        };
 
-        let others = self
-            .listings
-            .iter()
-            .filter(|(other, listing)| **other != address && listing.name == name);
-        let mut others: Vec<_> = others
-            .map(|(other, listing)| (listing.until, *other))
-            .collect();
-        others.sort_unstable();
-        if others.len() >= MAX_ADDRESSES {
-            self.listings.remove(&others[0].1);
+        let addresses = &mut binding.addresses;
+        addresses.retain(|other| {
+            let listing = self.listings.get(other);
+            *other != address && listing.is_some_and(|listing| listing.name == name)
+        });
+        if addresses.len() >= MAX_ADDRESSES {
+            addresses.sort_by_key(|other| self.listings[other].until);
+            self.listings.remove(&addresses.remove(0));
         }
+        addresses.push(address);
 
         self.listings.insert(address, Listing { name, until: now });
         self.refresh(now, address, None);
