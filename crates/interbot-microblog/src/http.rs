@@ -37,6 +37,10 @@ pub enum BlogRequest {
 }
 
 impl BlogRequest {
+    /// The length in bytes up to which the host should accept the body of a response. A full server
+    /// lists 10,000 names of up to 255 bytes, each with a line break.
+    pub const MAX_RESPONSE_LEN: usize = MAX_NAMES * 256;
+
     /// Returns the HTTP method: `GET` or `POST`.
     #[must_use]
     pub const fn method(&self) -> &'static str {

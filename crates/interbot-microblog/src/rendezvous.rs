@@ -4,7 +4,6 @@
 //! traversal requests.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
@@ -40,6 +39,10 @@ const CHALLENGE_TIMEOUTS: [Duration; 4] = [
 ];
 /// Rate limit for incoming datagrams, each of which can cost several signature operations.
 const DATAGRAM_RATE: Rate = Rate::new(1_000, 1_000);
+/// After a list of peers, the server refuses further ones for this long per [`PEER_LIST_UNIT`].
+const PEER_LIST_PAUSE: Duration = Duration::from_millis(100);
+/// A length in bytes. Shorter lists of peers are not limited.
+const PEER_LIST_UNIT: usize = 100_000;
 /// The `Hello` that the server sends as a return-routability check.
 const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
     flags: 0,
@@ -94,6 +97,8 @@ pub struct Rendezvous {
     udp: SocketAddr,
     names: Registry,
     next_rewrite: Instant,
+    /// Until this time, `GET /peers` is refused.
+    next_peer_list: Instant,
     listings: BTreeMap<SocketAddr, Listing>,
     challenges: BTreeMap<SocketAddr, Challenge>,
     challenge_count: u64,
@@ -133,6 +138,7 @@ impl Rendezvous {
             udp,
             names: Registry::decode(now, stored_names)?,
             next_rewrite: now,
+            next_peer_list: now,
             listings: BTreeMap::new(),
             challenges: BTreeMap::new(),
             challenge_count: 0,
@@ -172,15 +178,7 @@ impl Rendezvous {
                 let addresses = json!([address_json(SocketAddr::new(ip, self.udp.port()))]);
                 (200, addresses.to_string().into())
             }
-            ("GET", "/peers" | "/peers/") => {
-                let names: BTreeSet<&BlogName> = self
-                    .listings
-                    .values()
-                    .map(|listing| &listing.name)
-                    .collect();
-                let lines: String = names.iter().map(|name| format!("{name}\n")).collect();
-                (200, lines.into())
-            }
+            ("GET", "/peers" | "/peers/") => self.list_peers(now),
             ("GET", path) => match path
                 .strip_prefix("/peers/")
                 .and_then(|name| self.describe(name))
@@ -197,6 +195,29 @@ impl Rendezvous {
                 b"method not allowed: use GET, or POST /register\n".into(),
             ),
         }
+    }
+
+    /// Handles `GET /peers`, and returns the status and the body of the response.
+    fn list_peers(&mut self, now: Instant) -> (u16, Vec<u8>) {
+        if now < self.next_peer_list {
+            return (503, b"too many requests for the list of peers\n".into());
+        }
+
+        let names: BTreeSet<&BlogName> = self
+            .listings
+            .values()
+            .map(|listing| &listing.name)
+            .collect();
+        let lines: Vec<&str> = names
+            .iter()
+            .flat_map(|name| [name.as_str(), "\n"])
+            .collect();
+        let body = lines.concat();
+
+        // The host keeps each response until its client has read it.
+        let pause = PEER_LIST_PAUSE * (body.len() / PEER_LIST_UNIT) as u32;
+        self.next_peer_list = now + pause;
+        (200, body.into())
     }
 
     /// Handles a received datagram.
@@ -411,7 +432,7 @@ impl Rendezvous {
 
     /// Adds a peer's address to the server's directory, after it has passed the return-routability
     /// check.
-    fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
+    pub(super) fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
         self.challenges.remove(&address);
         let Some(binding) = self.names.get_mut(&name) else {
             return;

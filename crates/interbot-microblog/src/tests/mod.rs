@@ -1,5 +1,6 @@
 //! Unit tests, using datagrams recorded from other implementations where available.
 
+mod limits;
 mod peer;
 mod server;
 mod trees;

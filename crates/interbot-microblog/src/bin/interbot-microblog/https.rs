@@ -20,9 +20,6 @@ use crate::{Failure, failure};
 
 /// The timeout of a whole request, including the connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum length of an HTTP response in bytes, which is enough to list 4,000 peer names of maximum
-/// length.
-const MAX_RESPONSE_LEN: usize = 1 << 20;
 
 /// The status and the body of an HTTP response.
 pub(crate) type Response = (u16, Bytes);
@@ -103,7 +100,9 @@ impl Https {
 
         let exchange = async {
             let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_LEN).collect().await?;
+            let body = Limited::new(body, BlogRequest::MAX_RESPONSE_LEN)
+                .collect()
+                .await?;
             Ok((head.status.as_u16(), body.to_bytes()))
         };
         // An error of the connection also fails the exchange, unless the response is complete.
