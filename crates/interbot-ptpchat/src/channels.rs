@@ -768,10 +768,14 @@ impl Ptpchat {
             && is_listed(&self.local)
             && channel.reachable_members(&self.local).iter().all(is_listed);
 
-        if verb == "CHANNEL"
-            && channel.id == id
-            && (is_complete || channel.members.len() >= MAX_MEMBERS)
-        {
+        // Full lists may differ for good, since each node evicts for itself. So a node corrects
+        // only its own absence, and only while there is a former or unreachable member to replace.
+        let is_full = channel.members.len() >= MAX_MEMBERS;
+        let has_room = channel.reachable_members(&self.local).len() + 1 < MAX_MEMBERS;
+        let is_left_out = has_room && !is_listed(&self.local);
+        let is_acceptable = is_complete || (is_full && !is_left_out);
+
+        if verb == "CHANNEL" && channel.id == id && is_acceptable {
             channel.next_announce = next;
         } else {
             self.schedule_announce(Some(name));

@@ -446,6 +446,26 @@ fn member_list_flood_is_bounded() {
 }
 
 #[test]
+fn node_missing_from_a_full_list_announces_itself_unless_all_members_are_present() {
+    for (others, announcements) in [("left", 1), ("members", 0)] {
+        let (mut node, write) = open_channel_setup();
+        let visitor = |n| json!(format!("00000000-0000-4000-8000-{n:012}"));
+        let visitors = (1..channels::MAX_MEMBERS).map(visitor);
+        let mut lists = json!({"members": [PEER], "left": []});
+        lists[others].as_array_mut().unwrap().extend(visitors);
+
+        node.handle_datagram(at(0), address(1), &write("CHANNEL", PEER, 1, lists));
+        actions(&mut node);
+        node.handle_timeout(at(1_000));
+        assert_eq!(
+            sent_data(&mut node, "CHANNEL").len(),
+            announcements,
+            "{others}"
+        );
+    }
+}
+
+#[test]
 fn future_stamp_does_not_keep_a_member_reachable() {
     let (mut node, write) = open_channel_setup();
     let absent = json!({"node_id": "33333333-3333-4333-8333-333333333333", "stamp": u64::MAX});
