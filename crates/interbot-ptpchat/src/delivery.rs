@@ -395,7 +395,12 @@ impl Ptpchat {
         if from.as_ref() != Some(&self.local) && verb != "NACK" {
             let recipient = self.config.transport.format_node_id(&to);
             let data = json!({"msg_id": id.to_string(), "recipient_id": recipient});
-            let nack = self.new_message("NACK", from, MAX_TTL, object(data));
+            let mut nack = self.new_message("NACK", from, MAX_TTL, object(data));
+            // PT-10: on UDP, a NACK travels under the id that it reports, so its ACK has that id.
+            if self.config.transport == ChatTransport::Udp {
+                nack.id = Some(id);
+            }
+
             // PT-23: otherwise a neighbour could fill this node's own queue with NACKs.
             if self.enqueue(nack, None).is_some()
                 && let Some(queued) = self.in_flight.last_mut()

@@ -585,6 +585,19 @@ fn nacks_for_unroutable_texts_count_towards_the_limit_of_their_neighbour() {
 }
 
 #[test]
+fn acknowledged_nack_is_not_repeated() {
+    let (mut node, write) = open_channel_setup();
+    let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x"});
+    node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text));
+    let nacks = sent_data(&mut node, "NACK");
+
+    let ack = json!({"msg_id": nacks[0]["msg_id"]});
+    node.handle_datagram(at(0), address(1), &write("ACK", PEER, 2, ack));
+    node.handle_timeout(at(1_000));
+    assert!(sent_data(&mut node, "NACK").is_empty());
+}
+
+#[test]
 fn message_in_routing_loop_is_reported_as_undelivered_once() {
     send_into_routing_loop(1..5);
 }
