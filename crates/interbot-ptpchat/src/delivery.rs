@@ -30,6 +30,9 @@ const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many times a message is sent to one next hop without acknowledgement before another route is
 /// tried. The attempts take 3.5 s in total.
 const ATTEMPTS_PER_ROUTE: u32 = 3;
+/// How long a forwarded message is sure to keep its place in a full queue: the attempts on one
+/// route.
+const STUCK_AFTER: Duration = Duration::from_millis(3_500);
 /// How often a message without a route is retried.
 const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -170,6 +173,7 @@ impl Ptpchat {
         } else {
             if !is_for_me && self.count_in_flight(Some(via)) >= MAX_FORWARDED_PER_NEIGHBOUR {
                 debug!(%via, %id, "dropping message because the forwarding queue is full");
+                self.expire_stuck_message(via);
                 return Ok(());
             }
 
@@ -200,6 +204,23 @@ impl Ptpchat {
             self.send_to_neighbour(via, "ACK", json!({"msg_id": id.to_string()}));
         }
         result.map(|_| ())
+    }
+
+    /// Lets the oldest stuck message from a neighbour expire, to make room for another (PT-8).
+    ///
+    /// A recipient that has not admitted the sender never acknowledges. Its messages would
+    /// otherwise hold the neighbour's places for their whole TTL, and block all the others.
+    fn expire_stuck_message(&mut self, source: SocketAddr) {
+        let now = self.now.instant;
+        let is_stuck = |entry: &&mut InFlight| {
+            entry.source == Some(source)
+                && entry.message.ttl > 0
+                && now.since(entry.queued_at) >= STUCK_AFTER
+        };
+        if let Some(entry) = self.in_flight.iter_mut().find(is_stuck) {
+            entry.message.ttl = 0;
+            entry.due_at = now;
+        }
     }
 
     /// Adds a message to the duplicate filter, and evicts the oldest entry if it is full (PT-11).

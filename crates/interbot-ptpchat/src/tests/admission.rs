@@ -124,6 +124,30 @@ fn two_halves_of_a_closed_channel_merge() {
 }
 
 #[test]
+fn member_that_has_not_admitted_the_writer_blocks_no_relayed_text_for_another() {
+    const CLEO: usize = 2;
+    const RELAY: usize = 3;
+    for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
+        let mut net = ChatNetwork::new(4, transport, 1, 0);
+        for index in [ANN, BOB, CLEO] {
+            net.with_node(index, |node, now| node.dial(now, address(RELAY)));
+            join(&mut net, index);
+        }
+        for (member, other) in [(ANN, BOB), (BOB, ANN), (ANN, CLEO)] {
+            net.admit(member, "tea", other);
+        }
+        net.run(3_000);
+
+        for _ in 0..40 {
+            net.with_node(ANN, |ann, now| ann.send_text(now, "tea", "line"))
+                .unwrap();
+        }
+        net.run(15_000);
+        assert_eq!(net.received_texts(BOB).len(), 40, "{transport:?}");
+    }
+}
+
+#[test]
 fn request_for_a_full_channel_is_reported_again() {
     let mut net = two_strangers();
     let bob = net.nodes[BOB].local.clone();
