@@ -384,8 +384,13 @@ impl Ptpchat {
         let Some(neighbour) = self.neighbours.get_mut(&from) else {
             return Ok(());
         };
-        if core::mem::replace(&mut neighbour.routes, routes) != neighbour.routes {
+        let previous = core::mem::replace(&mut neighbour.routes, routes);
+        if !previous.keys().eq(neighbour.routes.keys()) {
             self.handle_topology_change();
+        } else if previous != neighbour.routes {
+            // PT-14: the distance to a crashed node counts up for about a minute. An announcement
+            // at each step would send that node's copy round the routing loop until it expires.
+            self.schedule_routing();
         }
         Ok(())
     }
@@ -454,12 +459,14 @@ impl Ptpchat {
     /// Handles a topology change by scheduling early announcements of routes and of channel member
     /// lists.
     fn handle_topology_change(&mut self) {
-        self.next_routing = self.next_routing.min(
-            self.now
-                .instant
-                .max(self.last_routing + MIN_ROUTING_INTERVAL),
-        );
+        self.schedule_routing();
         self.schedule_announce(None);
+    }
+
+    /// Schedules an early advertisement of the routes.
+    fn schedule_routing(&mut self) {
+        let earliest = self.last_routing + MIN_ROUTING_INTERVAL;
+        self.next_routing = self.next_routing.min(earliest.max(self.now.instant));
     }
 
     /// If the routing timer is due, advertises routes to all neighbours and looks for a new

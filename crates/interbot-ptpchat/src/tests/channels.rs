@@ -1,5 +1,6 @@
 //! Channel membership, admission and key rotation.
 
+use interbot_testkit::network::Simulation;
 use serde_json::Value;
 
 use super::net::{ChatNetwork, address};
@@ -323,6 +324,29 @@ fn idle_channel_member_list_is_announced_once_a_minute() {
     let count = net.sent.iter().filter(|(_, bytes)| read(bytes)).count();
     // Each announcement crosses two hops, and two nodes sometimes announce at once.
     assert!((18..=36).contains(&count), "{count}");
+}
+
+#[test]
+fn crash_among_six_members_of_a_closed_channel_costs_little_traffic() {
+    for transport in TRANSPORTS {
+        let mut net = ChatNetwork::new(6, transport, 1, 0);
+        for index in 0..6 {
+            for other in 0..index {
+                net.with_node(index, |node, now| node.dial(now, address(other)));
+            }
+            net.with_node(index, |node, now| node.join(now, "tea", true))
+                .unwrap();
+        }
+        net.run_and_admit(10_000);
+        assert_eq!(net.members(0, "tea"), [0, 1, 2, 3, 4, 5]);
+
+        net.sent.clear();
+        net.crash(5);
+        net.run(120_000);
+        assert_eq!(net.members(0, "tea"), [0, 1, 2, 3, 4]);
+        let bytes: usize = net.sent.iter().map(|(_, bytes)| bytes.len()).sum();
+        assert!(bytes < 3_000_000, "{transport:?}: {bytes} bytes");
+    }
 }
 
 #[test]
