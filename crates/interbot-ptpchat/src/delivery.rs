@@ -388,8 +388,20 @@ impl Ptpchat {
         if let Some(delay) = message.data.get_mut("delay") {
             *delay = delay.as_u64().unwrap_or(0).saturating_add(seconds).into();
         }
+
+        // PT-1: escapes, a complete header or a RELAY can take a message beyond the limits, and a
+        // field in its data can replace one of its header.
+        let json = message.encode(self.config.transport);
+        let is_valid =
+            || Message::decode(&json, &self.local).is_ok_and(|read| read.id == message.id);
+        if entry.source.is_some() && !is_valid() {
+            debug!(verb = message.verb, id = ?message.id, "dropping unforwardable message");
+            self.handle_undeliverable(&message, entry.source);
+            return false;
+        }
+
         for address in next {
-            self.send(address, &message);
+            self.send(address, &json);
             entry.sent_to.insert(address);
         }
 

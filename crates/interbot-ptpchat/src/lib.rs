@@ -455,16 +455,16 @@ impl Ptpchat {
     /// Sends a one-hop message that is neither signed nor retransmitted.
     fn send_to_neighbour(&mut self, to: SocketAddr, verb: &'static str, data: serde_json::Value) {
         let message = self.new_message(verb, None, 1, message::object(data));
-        self.send(to, &message);
+        self.send(to, &message.encode(self.config.transport));
     }
 
-    /// Encodes a message, frames it on TCP, and queues it for the host (PT-1).
-    fn send(&mut self, to: SocketAddr, message: &Message) {
-        let mut bytes = message.encode(self.config.transport);
-        if self.config.transport == ChatTransport::Tcp {
-            let length = u32::try_from(bytes.len()).expect("messages are far shorter than 4 GiB");
-            bytes.splice(..0, length.to_be_bytes());
-        }
+    /// Frames an encoded message on TCP, and queues it for the host (PT-1).
+    fn send(&mut self, to: SocketAddr, json: &[u8]) {
+        let length = u32::try_from(json.len()).expect("messages are far shorter than 4 GiB");
+        let bytes = match self.config.transport {
+            ChatTransport::Udp => json.to_vec(),
+            ChatTransport::Tcp => [&length.to_be_bytes(), json].concat(),
+        };
         self.outbox.push_back(PtpchatAction::Send(to, bytes));
     }
 

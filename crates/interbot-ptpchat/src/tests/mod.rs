@@ -7,6 +7,7 @@ mod chat;
 mod fields;
 mod first_dialect;
 mod hostile;
+mod limits;
 mod net;
 mod recovery;
 mod reference_server;
