@@ -1,7 +1,8 @@
 //! Store-and-forward delivery with hop-by-hop acknowledgements (PT-8 to PT-12).
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -20,6 +21,11 @@ use crate::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 /// Maximum number of queued messages from one neighbour, each counted once per 8 KiB. Further ones
 /// are not acknowledged, which applies backpressure.
 const MAX_FORWARDED_PER_NEIGHBOUR: usize = 32;
+/// Maximum number of queued messages from all former neighbours together, counted likewise.
+const MAX_FORWARDED_OF_FORMER_NEIGHBOURS: usize = 256;
+/// After this many transmissions, the host must take them before more follow. Otherwise a full
+/// queue of flooded messages would become a gigabyte of copies at once.
+const MAX_TRANSMISSIONS_PER_CALL: usize = 512;
 /// Maximum number of queued messages that this node originated, each counted once per 8 KiB.
 const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
 /// Maximum number of recently seen messages that are remembered in order to drop duplicates.
@@ -44,7 +50,7 @@ pub(super) type SeenMessage = (Guid, Guid, Option<(SocketAddr, u8)>);
 pub(super) struct InFlight {
     /// The queued message without its JSON body, which is kept serialised in `data` to save memory.
     message: Message,
-    data: String,
+    data: Box<str>,
     /// The neighbour from which the message arrived, or `None` if this node originated it. The
     /// message is never forwarded back to that neighbour.
     source: Option<SocketAddr>,
@@ -62,6 +68,11 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
+    /// Returns how many places of a queue the message takes: one for every 8 KiB.
+    fn places(&self) -> usize {
+        self.data.len().div_ceil(MAX_MESSAGE_LEN)
+    }
+
     /// Rebuilds the complete queued message from its header and its serialised JSON body.
     pub(super) fn to_message(&self) -> Message {
         Message {
@@ -128,7 +139,7 @@ impl Ptpchat {
 
         self.in_flight.push(InFlight {
             message,
-            data,
+            data: data.into(),
             source,
             charged_to: source,
             unacked,
@@ -141,13 +152,35 @@ impl Ptpchat {
     }
 
     /// Returns the number of queued messages from a neighbour, or from this node if `source` is
-    /// `None`. A message with attachments counts once for every 8 KiB.
+    /// `None`, weighted by their size.
     fn count_in_flight(&self, source: Option<SocketAddr>) -> usize {
         self.in_flight
             .iter()
             .filter(|entry| entry.charged_to == source)
-            .map(|entry| entry.data.len().div_ceil(MAX_MESSAGE_LEN))
+            .map(InFlight::places)
             .sum()
+    }
+
+    /// Drops the oldest messages of former neighbours that exceed their common limit (PT-23).
+    /// Otherwise each new connection would add a full queue.
+    pub(super) fn trim_queue_of_former_neighbours(&mut self) {
+        let is_former = |address| !self.neighbours.contains_key(&address);
+        let is_counted = |entry: &&InFlight| entry.charged_to.is_some_and(is_former);
+        let places: usize = self
+            .in_flight
+            .iter()
+            .filter(is_counted)
+            .map(InFlight::places)
+            .sum();
+
+        let mut excess = places.saturating_sub(MAX_FORWARDED_OF_FORMER_NEIGHBOURS);
+        self.in_flight.retain(|entry| {
+            let is_dropped = excess > 0 && entry.charged_to.is_some_and(is_former);
+            if is_dropped {
+                excess = excess.saturating_sub(entry.places());
+            }
+            !is_dropped
+        });
     }
 
     /// Handles a multi-hop (routed or flooded) message by delivering it locally or forwarding it.
@@ -316,12 +349,14 @@ impl Ptpchat {
         }
     }
 
-    /// Transmits all queued messages that are due.
+    /// Transmits the queued messages that are due. If there are too many, the rest stay due.
     pub(super) fn transmit_due(&mut self) {
         let now = self.now.instant;
-        while self.in_flight.iter().any(|entry| entry.due_at <= now) {
+        let limit = self.outbox.len() + MAX_TRANSMISSIONS_PER_CALL;
+        while self.outbox.len() < limit && self.in_flight.iter().any(|entry| entry.due_at <= now) {
             for mut entry in core::mem::take(&mut self.in_flight) {
-                if entry.due_at > now || self.transmit(&mut entry) {
+                let must_wait = entry.due_at > now || self.outbox.len() >= limit;
+                if must_wait || self.transmit(&mut entry) {
                     self.in_flight.push(entry);
                 }
             }

@@ -346,7 +346,8 @@ impl Ptpchat {
         self.outbox.pop_front()
     }
 
-    /// Returns when the host must next call [`handle_timeout`](Self::handle_timeout).
+    /// Returns when the host must next call [`handle_timeout`](Self::handle_timeout). That time may
+    /// have passed, if more messages were due than one call sends.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let due = self

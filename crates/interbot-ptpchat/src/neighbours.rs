@@ -337,6 +337,8 @@ impl Ptpchat {
             return;
         };
         self.disconnect(peer);
+        self.trim_queue_of_former_neighbours();
+
         if let Some(node) = neighbour.node {
             if self
                 .neighbours

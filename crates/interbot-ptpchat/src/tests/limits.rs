@@ -1,13 +1,16 @@
 //! A stranger takes all of a node's neighbour slots, and sends the most that the limits allow.
 
+use interbot::crypto::RustCrypto;
 use serde_json::{Value, json};
 
 use super::hostile::PEER;
 use super::net::{actions, address, at, node};
-use crate::message::{MAX_MESSAGE_LEN, VERBS, object};
+use crate::message::{MAX_MESSAGE_LEN, VERBS, object, to_base64};
 use crate::*;
 
 const NEIGHBOURS: usize = 64;
+/// The bound of PT-23, in bytes.
+const MAX_MEMORY: u64 = 100_000_000;
 
 /// Returns a node with a name of the greatest length.
 fn identity(number: usize) -> String {
@@ -101,6 +104,71 @@ impl Victim {
         }
     }
 
+    /// Asks to join a closed channel under as many identities as the certificate cache holds.
+    fn fill_certificates(&mut self, channel: &str) {
+        for number in 0..2_048_usize {
+            let mut seed = [0; 32];
+            seed[..2].copy_from_slice(&u16::try_from(number).unwrap().to_be_bytes());
+            let keys = LocalKeys::new(
+                Arc::new(RustCrypto),
+                &Identity::from_seed(seed),
+                &"x".repeat(32),
+            );
+            let certificate = to_base64(&keys.certificate.bytes);
+            let data = json!({
+                "channel": channel,
+                "channel_id": PEER,
+                "closed": true,
+                "certificate": certificate,
+            });
+
+            let to = Some(self.node.local.clone());
+            let mut join = self.node.new_message("JOIN", to, 32, object(data));
+            join.from = Some(keys.certificate.node.clone());
+            keys.sign(&mut join);
+            self.receive(number % NEIGHBOURS, &join.to_json(ChatTransport::Tcp));
+        }
+        assert_eq!(self.node.certificates.len(), 2_048);
+        assert_eq!(self.node.join_requests().count(), 100);
+    }
+
+    /// Fills the member list of an open channel, the directory, and the node's queue of responses.
+    fn fill_channels(&mut self, joined: &str) {
+        let members: Vec<_> = (0..48).map(identity).collect();
+        let others = (0..256).map(|number| format!("{number:x>64}"));
+        for (number, channel) in others.chain([joined.into()]).enumerate() {
+            let neighbour = number % NEIGHBOURS;
+            let data =
+                json!({"channel": channel, "channel_id": PEER, "flood": false, "members": members});
+            for (verb, data) in [
+                ("CHANNEL", data),
+                ("GETCERTIFICATE", json!({})),
+                ("GETCERTIFICATE", json!({})),
+            ] {
+                let message = self.message(neighbour, verb, data);
+                self.receive(neighbour, &message);
+            }
+        }
+        assert_eq!(self.node.channels[joined].members.len(), 48);
+        assert_eq!(self.node.channels().len(), 258);
+    }
+
+    /// Fills a neighbour's queue with flooded messages. The last place takes a large one.
+    fn fill_queue(&mut self, neighbour: usize) {
+        for _ in 0..31 {
+            let data = json!({"channel": "tea", "channel_id": PEER, "x": "x".repeat(7_800)});
+            let leave = self.message(neighbour, "LEAVE", data);
+            self.receive(neighbour, &leave);
+        }
+        let mut text = self.message(
+            neighbour,
+            "MESSAGE",
+            json!({"attachment": ["x".repeat(62_000)]}),
+        );
+        text["target_id"] = identity((neighbour + 1) % NEIGHBOURS).into();
+        self.receive(neighbour, &text);
+    }
+
     /// Sends each verb to each kind of recipient, in forms that change when they are forwarded.
     fn receive_every_verb(&mut self, channel: &str) {
         let common = object(json!({
@@ -150,4 +218,64 @@ fn node_forwards_only_what_it_would_accept() {
             victim.receive(1, &key);
         }
     }
+}
+
+#[test]
+fn former_neighbours_share_one_queue() {
+    let mut victim = Victim::new(ChatTransport::Tcp, 1);
+    for neighbour in 1..12 {
+        victim.connect(neighbour);
+        victim.fill_queue(neighbour);
+        victim.node.handle_disconnected(at(0), address(neighbour));
+    }
+    assert_eq!(victim.node.in_flight.len(), 256);
+}
+
+fn check_full_node(transport: ChatTransport) {
+    let memory = allocation_counter::measure(|| {
+        let mut victim = Victim::new(transport, NEIGHBOURS);
+        let open = "é".repeat(32);
+        let closed = "è".repeat(32);
+        victim.node.join(at(0), &open, false).unwrap();
+        victim.node.join(at(0), &closed, true).unwrap();
+
+        victim.fill_certificates(&closed);
+        victim.fill_channels(&open);
+        victim.receive_every_verb(&open);
+        for neighbour in 0..NEIGHBOURS {
+            victim.fill_queue(neighbour);
+        }
+        assert!(victim.node.in_flight.len() > 500 + 32 * NEIGHBOURS);
+        assert_eq!(victim.node.seen.len(), 4_096);
+
+        let incomplete_frame = [&99_999_u32.to_be_bytes()[..], &[b' '; 99_998]].concat();
+        if transport == ChatTransport::Tcp {
+            for neighbour in 1..NEIGHBOURS {
+                victim
+                    .node
+                    .handle_bytes(at(0), address(neighbour), &incomplete_frame);
+            }
+        }
+
+        // Small objects take the most memory once they are parsed.
+        let objects = vec![json!({"": 0}); 8_900];
+        let text = victim.message(0, "MESSAGE", json!({"attachment": objects}));
+        victim.receive(0, &text);
+
+        // All retransmissions and announcements are due at once.
+        victim.run_until(1_000);
+        assert!(victim.longest > 62_000);
+    });
+    assert!(memory.bytes_max < MAX_MEMORY, "{memory:?}");
+}
+
+#[test]
+fn full_tcp_node_stays_within_its_memory_and_sends_only_what_it_would_accept() {
+    check_full_node(ChatTransport::Tcp);
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn full_udp_node_stays_within_its_memory_and_sends_only_what_it_would_accept() {
+    check_full_node(ChatTransport::Udp);
 }
