@@ -3,16 +3,20 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 /// Maximum number of messages queued for one stream. If it is exceeded, the stream is closed.
 const SEND_QUEUE_CAPACITY: usize = 1_024;
+/// Maximum number of bytes queued for one stream. Further messages are dropped, as on UDP.
+const SEND_QUEUE_BYTES: usize = 1 << 20;
 /// Timeout for opening a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,10 +41,27 @@ pub(crate) enum Net {
     Tcp(Streams),
 }
 
+/// A message that waits for its stream, and its share of [`SEND_QUEUE_BYTES`].
+type Queued = (Vec<u8>, OwnedSemaphorePermit);
+
 struct Stream {
     id: u64,
-    queue: Sender<Vec<u8>>,
+    queue: Sender<Queued>,
+    /// One permit for each byte that can still be queued.
+    room: Arc<Semaphore>,
     task: AbortHandle,
+}
+
+impl Stream {
+    /// Queues or drops a message. Returns `false` if the stream must be closed.
+    fn send(&self, bytes: Vec<u8>) -> bool {
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        match self.room.clone().try_acquire_many_owned(length) {
+            Ok(share) => self.queue.try_send((bytes, share)).is_ok(),
+            // A burst of attachments can exceed the limit. The state machine retransmits them.
+            Err(_) => true,
+        }
+    }
 }
 
 pub(crate) struct Streams {
@@ -124,7 +145,7 @@ impl Net {
         }
     }
 
-    /// Sends a message. Returns `false`, and closes the stream, if the peer's send queue is full.
+    /// Sends a message. Returns `false`, and closes the stream, if too many messages wait for it.
     pub(crate) async fn send(&mut self, to: SocketAddr, bytes: Vec<u8>) -> bool {
         match self {
             Self::Udp(socket) => {
@@ -134,7 +155,7 @@ impl Net {
             }
             Self::Tcp(streams) => {
                 let stream = streams.open.get(&to);
-                let has_failed = stream.is_some_and(|stream| stream.queue.try_send(bytes).is_err());
+                let has_failed = stream.is_some_and(|stream| !stream.send(bytes));
                 if has_failed {
                     self.disconnect(to);
                 }
@@ -214,7 +235,16 @@ impl Streams {
             messages,
         ))
         .abort_handle();
-        self.open.insert(peer, Stream { id, queue, task });
+        let room = Arc::new(Semaphore::new(SEND_QUEUE_BYTES));
+        self.open.insert(
+            peer,
+            Stream {
+                id,
+                queue,
+                room,
+                task,
+            },
+        );
         Some(Input::Connected(peer))
     }
 
@@ -229,7 +259,7 @@ async fn run_stream(
     peer: SocketAddr,
     id: u64,
     event_sender: Sender<StreamEvent>,
-    mut messages: Receiver<Vec<u8>>,
+    mut messages: Receiver<Queued>,
 ) {
     let (mut from, mut to) = stream.split();
     let reading = async {
@@ -246,7 +276,7 @@ async fn run_stream(
     };
 
     let writing = async {
-        while let Some(message) = messages.recv().await {
+        while let Some((message, _share)) = messages.recv().await {
             if to.write_all(&message).await.is_err() {
                 break;
             }
@@ -274,6 +304,25 @@ mod tests {
     async fn port_of_another_client_is_refused() {
         let (_ann, address) = listen().await;
         assert!(Net::tcp(address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn burst_beyond_the_queue_is_dropped_and_leaves_the_stream_open() {
+        const LEN: usize = 63_000;
+        let (mut ann, address) = listen().await;
+        let mut bob = TcpStream::connect(address).await.unwrap();
+        let bob_address = bob.local_addr().unwrap();
+        assert!(matches!(ann.next().await, Input::Connected(_)));
+
+        // The runtime has one thread, so nothing is written during the burst.
+        for _ in 0..100 {
+            assert!(ann.send(bob_address, vec![0; LEN]).await);
+        }
+        let mut queued = vec![0; SEND_QUEUE_BYTES / LEN * LEN];
+        bob.read_exact(&mut queued).await.unwrap();
+
+        assert!(ann.send(bob_address, vec![1; LEN]).await);
+        assert_eq!(bob.read_u8().await.unwrap(), 1);
     }
 
     #[tokio::test]
