@@ -202,11 +202,15 @@ impl ChatNetwork {
 
     /// Crashes and restarts a node, which keeps only its identity.
     pub(super) fn restart(&mut self, index: usize) {
+        self.restart_as(index, &Identity::from_seed([seed_of(index); 32]));
+    }
+
+    /// Crashes a node, and starts one with this identity at its address.
+    pub(super) fn restart_as(&mut self, index: usize, identity: &Identity) {
         self.crash(index);
-        let seed = seed_of(index);
         self.nodes[index] = Ptpchat::new(
             Arc::new(RustCrypto),
-            &Identity::from_seed([seed; 32]),
+            identity,
             self.nodes[index].config.clone(),
             core::array::from_fn(|_| self.env.rng.u8(..)),
             self.now(index),

@@ -1,9 +1,10 @@
-//! Recovery from random start orders, crashes, departures, outages and replays.
+//! Recovery from random start orders, crashes, departures, outages, visitors and replays.
 //!
-//! Four users have fixed opinions of whom to admit. A stranger, whom nobody admits, admits
-//! everybody and replays any signed message. No node may ever get a key or a text against its
-//! sender's will. [`RECOVERY_SECONDS`] after the last fault, a text is read exactly if both nodes
-//! admit each other. In an open channel, that is true of all nodes.
+//! Four users have fixed opinions of whom to admit, but may be slow to act on them. One of them has
+//! a new identity at each start. A stranger, whom nobody admits, admits everybody and replays any
+//! signed message. No node may ever get a key or a text against its sender's will.
+//! [`RECOVERY_SECONDS`] after the last fault, a text is read exactly if both nodes admit each
+//! other. In an open channel, that is true of all nodes. The loss of datagrams never ends.
 
 use interbot_testkit::network::{Simulation, check_seeds};
 
@@ -12,6 +13,10 @@ use crate::*;
 
 const NODES: usize = 5;
 const STRANGER: usize = NODES - 1;
+/// The node that keeps no key.
+const VISITOR: usize = NODES - 2;
+/// How long a user may be away from the keyboard.
+const MAX_ABSENCE_SECONDS: u64 = 60;
 /// Allows for a neighbour's timeout (15 s), a stale message in transit (32 s), and the next
 /// announcement (60 s).
 const RECOVERY_SECONDS: u64 = 120;
@@ -23,6 +28,8 @@ struct Scenario {
     is_closed: bool,
     /// Whether the first node is willing to admit the second.
     admits: [[bool; NODES]; NODES],
+    /// Until when each user answers no request.
+    away_until: [Duration; NODES],
     /// The node that each node dials. These links form a tree.
     parents: [Option<usize>; NODES],
 }
@@ -48,6 +55,10 @@ impl Scenario {
             })
         });
 
+        if transport == ChatTransport::Udp {
+            net.env.loss_percent = rng.choice([0, 5, 15]).unwrap();
+        }
+
         for index in 0..NODES {
             let offset = net.env.rng.i64(0..=max_skew_ms);
             net.env.set_clock_offset_ms(index, offset);
@@ -58,19 +69,32 @@ impl Scenario {
             net,
             is_closed,
             admits,
+            away_until: [Duration::ZERO; NODES],
             parents,
+        }
+    }
+
+    /// Starts a node unless it is running.
+    fn start(&mut self, index: usize) {
+        if self.net.env.is_up(index) {
+            return;
+        }
+
+        if index == VISITOR {
+            let seed = core::array::from_fn(|_| self.net.env.rng.u8(..));
+            self.net.restart_as(index, &Identity::from_seed(seed));
+        } else {
+            self.net.restart(index);
+        }
+        if let Some(parent) = self.parents[index] {
+            self.net
+                .with_node(index, |node, now| node.dial(now, address(parent)));
         }
     }
 
     /// Starts a node unless it is running, and joins the channel unless it has.
     fn bring_up(&mut self, index: usize) {
-        if !self.net.env.is_up(index) {
-            self.net.restart(index);
-            if let Some(parent) = self.parents[index] {
-                self.net
-                    .with_node(index, |node, now| node.dial(now, address(parent)));
-            }
-        }
+        self.start(index);
         if !self.is_joined(index) {
             self.net
                 .with_node(index, |node, now| node.join(now, "tea", self.is_closed))
@@ -88,6 +112,43 @@ impl Scenario {
         }
     }
 
+    /// Lets more visitors come and go than a member list holds. Most say goodbye.
+    fn receive_visitors(&mut self) {
+        let parent = address(self.parents[VISITOR].unwrap());
+        for _ in 0..channels::MAX_MEMBERS + 8 {
+            self.start(VISITOR);
+            while !self.net.nodes[VISITOR].is_connected(parent) {
+                self.net.run(50);
+            }
+            self.bring_up(VISITOR);
+            self.net.run(200);
+            self.answer_requests();
+
+            if self.net.env.rng.u8(..4) > 0 {
+                self.leave(VISITOR);
+                self.net.run(50);
+            }
+            self.net.crash(VISITOR);
+        }
+
+        // Let the last visitor's link time out. An open channel must then notice a newcomer at
+        // once, however full its lists are.
+        self.run(20);
+        self.bring_up(VISITOR);
+        self.run(20);
+        let newcomer = &self.net.nodes[VISITOR].local;
+        for node in &self.net.nodes {
+            let is_listed = node.channels["tea"].member(newcomer).is_some();
+            assert!(self.is_closed || is_listed, "{node:?} lacks the newcomer");
+        }
+    }
+
+    fn leave(&mut self, index: usize) {
+        self.net
+            .with_node(index, |node, now| node.leave(now, "tea"))
+            .unwrap();
+    }
+
     fn is_joined(&self, index: usize) -> bool {
         self.net.env.is_up(index) && self.net.nodes[index].channels.contains_key("tea")
     }
@@ -99,6 +160,10 @@ impl Scenario {
     }
 
     fn inject_fault(&mut self) {
+        let absent = self.net.env.rng.usize(..NODES);
+        let absence = Duration::from_secs(self.net.env.rng.u64(..=MAX_ABSENCE_SECONDS));
+        self.away_until[absent] = self.net.env.now() + absence;
+
         let index = self.net.env.rng.usize(..NODES);
         if !self.is_joined(index) {
             return self.bring_up(index);
@@ -111,10 +176,7 @@ impl Scenario {
                 self.net.crash(index);
                 self.bring_up(index);
             }
-            2 => self
-                .net
-                .with_node(index, |node, now| node.leave(now, "tea"))
-                .unwrap(),
+            2 => self.leave(index),
             3 => self.replay(),
             _ if self.net.blocked.is_empty() => {
                 let sides = [(); NODES].map(|()| self.net.env.rng.bool());
@@ -141,24 +203,41 @@ impl Scenario {
         }
     }
 
-    /// Runs the network. Each second, the users answer requests, and safety is checked.
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.net.run(1_000);
-            for (index, other) in pairs() {
-                if !self.is_joined(index) {
-                    continue;
-                }
+            self.answer_requests();
+        }
+    }
 
-                let node = &self.net.nodes[index];
-                let applicant = self.net.nodes[other].local_node();
-                if !self.admits[index][other] {
-                    self.assert_excludes(index, other);
-                } else if node.join_requests().any(|(_, node)| node == applicant) {
-                    self.net.admit(index, "tea", other);
-                }
+    /// Lets the present users answer requests, and checks safety.
+    fn answer_requests(&mut self) {
+        for (index, other) in pairs() {
+            if !self.is_joined(index) {
+                continue;
+            }
+
+            let node = &self.net.nodes[index];
+            let applicant = self.net.nodes[other].local_node();
+            let is_present = self.away_until[index] <= self.net.env.now();
+            if !self.admits[index][other] {
+                self.assert_excludes(index, other);
+            } else if is_present && node.join_requests().any(|(_, node)| node == applicant) {
+                self.net.admit(index, "tea", other);
             }
         }
+    }
+
+    /// Returns how many of the final texts have arrived, for each pair of writer and reader.
+    fn final_texts_read(&self) -> Vec<((usize, usize), usize)> {
+        let count = |from: usize, to| {
+            let text = format!("node{}: after", from + 1);
+            let received = self.net.received_texts(to);
+            received.iter().filter(|other| **other == text).count()
+        };
+        pairs()
+            .map(|(from, to)| ((from, to), count(from, to)))
+            .collect()
     }
 
     /// Asserts that `outsider` is no member at the node `index`, and has none of its keys.
@@ -188,6 +267,10 @@ fn pairs() -> impl Iterator<Item = (usize, usize)> {
 fn check_recovery(seed: u64) {
     let mut scenario = Scenario::new(seed);
     scenario.bring_up_all();
+    // Visitors take far longer to simulate than the other faults.
+    if seed % 20 >= 18 {
+        scenario.receive_visitors();
+    }
     for _ in 0..8 {
         scenario.inject_fault();
         let pause = scenario.net.env.rng.choice([0, 1, 1, 2, 5, 5, 20, 40]);
@@ -207,17 +290,32 @@ fn check_recovery(seed: u64) {
     schedules.dedup();
     assert!(schedules.len() <= 5, "the announcements do not settle");
 
-    for index in 0..NODES {
-        scenario.say(index, "after");
+    // One user writes enough to fill a relay's queue with the copies that nobody accepts.
+    let mut lines = [1; NODES];
+    lines[scenario.net.env.rng.usize(..NODES)] = 40;
+    for line in 0..40 {
+        for index in (0..NODES).filter(|index| line < lines[*index]) {
+            scenario.say(index, "after");
+        }
+        scenario.net.run(250);
     }
-    scenario.run(5);
-    for (from, to) in pairs() {
-        let text = format!("node{}: after", from + 1);
-        let received = scenario.net.received_texts(to);
-        let copies = received.iter().filter(|other| **other == text).count();
+
+    let expected = |from: usize, to: usize| {
         let is_mutual = scenario.admits[from][to] && scenario.admits[to][from];
-        assert_eq!(copies, usize::from(is_mutual), "texts from {from} to {to}");
+        if is_mutual { lines[from] } else { 0 }
+    };
+    let expected: Vec<_> = pairs()
+        .map(|(from, to)| ((from, to), expected(from, to)))
+        .collect();
+
+    // This allows for losses, but not for waiting until the unaccepted copies reach their TTL.
+    scenario.run(5);
+    for _ in 5..20 {
+        if scenario.final_texts_read() != expected {
+            scenario.run(1);
+        }
     }
+    assert_eq!(scenario.final_texts_read(), expected);
 }
 
 #[test]
