@@ -269,3 +269,23 @@ fn peers_that_do_not_read_share_one_limit_for_their_queues() {
     // The node still responds to a peer that reads.
     reader.push(json!({}));
 }
+
+#[test]
+fn peer_that_does_not_read_its_pongs_cannot_keep_sending_pings() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = NodeProcess::start(dir.path(), "node", &[]);
+    let mut stranger = Stranger::connect(&node, 1);
+    let ping = Message::Ping(vec![0; 125].into());
+
+    // A peer that reads gets any number of pongs.
+    for _ in 0..200 {
+        stranger.socket.send(ping.clone()).unwrap();
+        while !stranger.socket.read().unwrap().is_pong() {}
+    }
+
+    // These are 125 MB, which is far more than the operating system buffers.
+    let timeout = Some(Duration::from_secs(2));
+    let stream = stranger.socket.get_ref();
+    stream.set_write_timeout(timeout).unwrap();
+    assert!((0..1_000_000).any(|_| stranger.socket.write(ping.clone()).is_err()));
+}

@@ -20,6 +20,9 @@ use crate::dialler::Dialler;
 
 /// How long a socket stays open after its close frame was queued.
 const CLOSE_LINGER: Duration = Duration::from_secs(2);
+/// Number of unsent pongs at which a socket is no longer read (WS-41). tungstenite responds to
+/// pings itself, and would buffer any number of pongs for a peer that does not read them.
+const MAX_UNSENT_PONGS: usize = 64;
 
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
@@ -135,8 +138,10 @@ pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>
     let (frames, queue) = mpsc::unbounded_channel();
     let queued_bytes = Arc::<AtomicUsize>::default();
     let (sink, stream) = (*socket).split();
-    let reader = tokio::spawn(read(link, stream, inputs)).abort_handle();
-    let writer = tokio::spawn(write(sink, queue, queued_bytes.clone())).abort_handle();
+    let (pings, unsent_pongs) = mpsc::channel(MAX_UNSENT_PONGS);
+    let reader = tokio::spawn(read(link, stream, inputs, pings)).abort_handle();
+    let writer = write(sink, queue, queued_bytes.clone(), unsent_pongs);
+    let writer = tokio::spawn(writer).abort_handle();
     Writer {
         frames,
         queued_bytes,
@@ -148,6 +153,7 @@ async fn read<S>(
     link: LinkId,
     mut stream: futures_util::stream::SplitStream<WebSocketStream<S>>,
     inputs: mpsc::Sender<Input>,
+    pings: mpsc::Sender<()>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -155,7 +161,10 @@ async fn read<S>(
         let input = match message {
             Message::Text(text) => Input::Text(link, text.as_str().to_owned()),
             Message::Binary(bytes) => Input::Binary(link, bytes.into()),
-            // tungstenite responds to pings itself.
+            Message::Ping(_) => match pings.send(()).await {
+                Ok(()) => continue,
+                Err(_) => break,
+            },
             _ => continue,
         };
         if inputs.send(input).await.is_err() {
@@ -169,14 +178,20 @@ async fn write<S>(
     mut sink: futures_util::stream::SplitSink<WebSocketStream<S>, Message>,
     mut queue: mpsc::UnboundedReceiver<Message>,
     queued_bytes: Arc<AtomicUsize>,
+    mut unsent_pongs: mpsc::Receiver<()>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    while let Some(message) = queue.recv().await {
-        let length = message.len();
-        if sink.send(message).await.is_err() {
-            return;
+    let mut result = Ok(());
+    while result.is_ok() {
+        tokio::select! {
+            Some(message) = queue.recv() => {
+                let length = message.len();
+                result = sink.send(message).await;
+                queued_bytes.fetch_sub(length, Ordering::Relaxed);
+            }
+            Some(()) = unsent_pongs.recv() => result = sink.flush().await,
+            else => return,
         }
-        queued_bytes.fetch_sub(length, Ordering::Relaxed);
     }
 }
