@@ -13,8 +13,8 @@ use interbot::internal::crypto::sha256;
 use serde_json::{Map, Value, json};
 
 use crate::block::content_hash;
-use crate::frame::parse_json;
-use crate::query::MAX_BODY_LEN;
+use crate::frame::{count_containers, parse_json};
+use crate::query::{MAX_BODY_CONTAINERS, MAX_BODY_LEN};
 use crate::text::{
     Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
 };
@@ -136,7 +136,8 @@ pub enum DocumentError {
     /// The named field is missing or malformed.
     #[error("missing or invalid document field `{0}`")]
     InvalidField(&'static str),
-    /// The document has more than 256 KiB of JSON, or 7 MiB if it is a block.
+    /// The document has more than 256 KiB of JSON, or 7 MiB if it is a block, or too many arrays
+    /// and objects to fit into a response.
     #[error("document is too long")]
     TooLong,
     /// The signed document belongs to a Duniter currency other than this node's.
@@ -189,7 +190,7 @@ impl Document {
     ) -> Result<Self, DocumentError> {
         remove_padding(kind, value);
         let json = value.to_string();
-        if json.len() > kind.max_len() {
+        if json.len() > kind.max_len() || count_containers(&json) > MAX_BODY_CONTAINERS {
             return Err(DocumentError::TooLong);
         }
 

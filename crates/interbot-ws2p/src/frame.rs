@@ -13,7 +13,7 @@ use crate::query::Reply;
 
 /// Maximum number of arrays and objects in a JSON text. Each can take a hundred times its length in
 /// memory. A response that is full of the shortest transactions has less than 90,000.
-const MAX_CONTAINERS: usize = 1 << 17;
+pub(super) const MAX_CONTAINERS: usize = 1 << 17;
 
 /// A protocol violation by a peer.
 ///
@@ -136,7 +136,7 @@ pub(super) fn parse_json(text: &str) -> Option<Value> {
 }
 
 /// Counts the arrays and objects in a JSON text, without allocating.
-fn count_containers(text: &str) -> usize {
+pub(super) fn count_containers(text: &str) -> usize {
     let mut count = 0;
     let mut is_in_string = false;
     let mut is_escaped = false;

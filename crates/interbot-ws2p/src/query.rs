@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde_json::Value;
 
 use crate::document::{Document, DocumentKind};
-use crate::frame::quoted;
+use crate::frame::{MAX_CONTAINERS, count_containers, quoted};
 use crate::text::{Blockstamp, parse_hash};
 use crate::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
@@ -16,6 +16,9 @@ pub const MAX_BLOCKS: u64 = 5_000;
 /// Maximum total length in bytes of the documents in one response. The rest of the frame is for
 /// their separators and the envelope.
 pub(super) const MAX_BODY_LEN: usize = MAX_RESPONSE_LEN - MAX_FRAME_LEN;
+/// Maximum number of arrays and objects in the documents of one response. The deepest envelope,
+/// that of a page of milestones, has three more.
+pub(super) const MAX_BODY_CONTAINERS: usize = MAX_CONTAINERS - 3;
 /// Number of blocks in a chunk, the unit in which the blockchain is downloaded. The last block of
 /// each chunk serves as a checkpoint, which Duniter calls a milestone.
 pub(super) const CHUNK_SIZE: u64 = 250;
@@ -138,15 +141,17 @@ pub trait BlockSource {
 }
 
 /// Returns the stored blockchain blocks at the heights in `numbers`. Stops at the first block that
-/// is missing, or that would make the response exceed its size limit.
+/// is missing, or that would make the response exceed a limit of WS-2.
 pub(super) fn blocks_that_fit(
     store: &impl BlockSource,
     mut numbers: impl Iterator<Item = u64>,
 ) -> Vec<&str> {
-    let mut remaining = MAX_BODY_LEN;
+    let mut bytes_left = MAX_BODY_LEN;
+    let mut containers_left = MAX_BODY_CONTAINERS;
     let next = || {
         let block = store.block(numbers.next()?)?;
-        remaining = remaining.checked_sub(block.len())?;
+        bytes_left = bytes_left.checked_sub(block.len())?;
+        containers_left = containers_left.checked_sub(count_containers(block))?;
         Some(block)
     };
     core::iter::from_fn(next).collect()

@@ -176,6 +176,27 @@ fn every_250th_block_is_a_checkpoint_once_too_old_to_be_forked() {
 }
 
 #[test]
+fn list_of_blocks_ends_before_it_has_too_many_arrays_and_objects() {
+    // Four of these reach the limit, and leave nothing for the envelope.
+    let block = format!("[{}{{}}]", "{},".repeat((1 << 15) - 2));
+    let chain = MemoryChain(vec![block; 5]);
+    let reply = Query::Blocks { count: 5, from: 0 }.reply_from_store(&chain);
+
+    let response = frame::parse_json(&frame::response("1", &reply)).unwrap();
+    assert_eq!(response["body"].as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn block_is_invalid_if_no_response_has_room_for_its_arrays_and_objects() {
+    let transactions = vec![serde_json::json!({}); (1 << 17) - 2];
+    let json = serde_json::json!({ "transactions": transactions }).to_string();
+    assert_eq!(
+        Document::from_json(DocumentKind::Block, &json, "g1", &RustCrypto),
+        Err(DocumentError::TooLong)
+    );
+}
+
+#[test]
 fn v1_requests_round_trip() {
     for query in [
         Query::KnownPeers,
