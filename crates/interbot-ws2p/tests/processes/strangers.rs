@@ -257,17 +257,25 @@ fn queue_of_a_closed_link_is_discarded_if_the_peer_does_not_read() {
 fn peers_that_do_not_read_share_one_limit_for_their_queues() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = start_with_chain(dir.path(), "node", &[]);
-    let mut reader = Stranger::connect(&node, 1);
 
-    // Each asks for less than 40 MB.
-    let mut strangers = [2, 3, 4, 5, 6].map(|seed| Stranger::connect(&node, seed));
+    // Each asks for about 26 MB, and together they stay within the limit.
+    let mut strangers = [2, 3, 4, 5].map(|seed| Stranger::connect(&node, seed));
     for stranger in &mut strangers {
-        stranger.request_chain(90);
+        stranger.request_chain(65);
+        stranger.send(&json!({ "reqId": "2", "body": { "name": "CURRENT" } }));
+        let key = stranger.node.key().to_string();
+        node.wait("request", &json!({ "name": "CURRENT", "pubkey": key }));
     }
-    node.wait("closed", &json!({}));
 
-    // The node still responds to a peer that reads.
-    reader.push(json!({}));
+    // The newcomers' queues are longer, but the first stranger's is the oldest.
+    let mut newcomers = [6, 7].map(|seed| Stranger::connect(&node, seed));
+    for newcomer in &mut newcomers {
+        newcomer.request_chain(90);
+    }
+    assert_eq!(node.wait("closed", &json!({}))["pubkey"], public_key(2));
+    for newcomer in &mut newcomers {
+        newcomer.push(json!({}));
+    }
 }
 
 #[test]

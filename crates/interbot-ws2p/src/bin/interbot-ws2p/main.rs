@@ -299,15 +299,23 @@ impl Host {
             self.handle_input(Input::Closed(link));
         }
 
-        // Dropping the longest queue frees at least as much as this frame has added.
-        let queues = self.writers.iter();
-        let queues = queues.map(|(link, writer)| (writer.queued_bytes(), *link));
-        let total: usize = queues.clone().map(|(bytes, _)| bytes).sum();
-        if total > MAX_QUEUED_BYTES
-            && let Some((_, longest)) = queues.max()
-        {
-            self.handle_input(Input::Closed(longest));
+        while let Some(link) = self.link_to_abort() {
+            self.handle_input(Input::Closed(link));
         }
+    }
+
+    /// If the send queues exceed their limit, returns the link with the oldest frame (WS-41). The
+    /// longest queue would be the wrong choice, because it may be a new response to a peer that
+    /// reads.
+    fn link_to_abort(&self) -> Option<LinkId> {
+        let total: usize = self.writers.values().map(Writer::queued_bytes).sum();
+        if total <= MAX_QUEUED_BYTES {
+            return None;
+        }
+
+        let writers = self.writers.iter();
+        let waiting = writers.filter_map(|(link, writer)| Some((writer.waiting_since()?, *link)));
+        waiting.min().map(|(_, link)| link)
     }
 
     /// Prints why a dial failed, unless the previous dial to that address failed for the same

@@ -1,7 +1,7 @@
 //! WebSocket I/O, with one reader task and one writer task per socket.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
@@ -60,23 +60,41 @@ impl Clock {
     }
 }
 
+/// The frames of a link that are not yet completely sent.
+#[derive(Default)]
+struct Backlog {
+    bytes: usize,
+    /// When each frame was queued, oldest first.
+    queued_at: VecDeque<std::time::Instant>,
+}
+
+fn lock(backlog: &Mutex<Backlog>) -> MutexGuard<'_, Backlog> {
+    backlog.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// The sending side of a link. Dropping it aborts the connection.
 pub(crate) struct Writer {
     frames: mpsc::UnboundedSender<Message>,
-    /// Total size in bytes of the WebSocket frames that are queued for sending.
-    queued_bytes: Arc<AtomicUsize>,
+    backlog: Arc<Mutex<Backlog>>,
     tasks: Vec<AbortHandle>,
 }
 
 impl Writer {
     /// Queues a frame. Returns `false` if the socket is closed.
     pub(crate) fn send(&self, frame: Message) -> bool {
-        self.queued_bytes.fetch_add(frame.len(), Ordering::Relaxed);
+        let mut backlog = lock(&self.backlog);
+        backlog.bytes += frame.len();
+        backlog.queued_at.push_back(std::time::Instant::now());
         self.frames.send(frame).is_ok()
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.queued_bytes.load(Ordering::Relaxed)
+        lock(&self.backlog).bytes
+    }
+
+    /// Returns when the oldest unsent frame was queued, or `None` if all are sent.
+    pub(crate) fn waiting_since(&self) -> Option<std::time::Instant> {
+        lock(&self.backlog).queued_at.front().copied()
     }
 
     /// Queues a close frame, and reports `link` as closed a little later, even if the peer never
@@ -128,7 +146,7 @@ pub(crate) fn dial(
     });
     Writer {
         frames,
-        queued_bytes: Arc::default(),
+        backlog: Arc::default(),
         tasks: vec![task.abort_handle()],
     }
 }
@@ -136,15 +154,15 @@ pub(crate) fn dial(
 /// Spawns the reader and the writer of an open socket.
 pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>) -> Writer {
     let (frames, queue) = mpsc::unbounded_channel();
-    let queued_bytes = Arc::<AtomicUsize>::default();
+    let backlog = Arc::<Mutex<Backlog>>::default();
     let (sink, stream) = (*socket).split();
     let (pings, unsent_pongs) = mpsc::channel(MAX_UNSENT_PONGS);
     let reader = tokio::spawn(read(link, stream, inputs, pings)).abort_handle();
-    let writer = write(sink, queue, queued_bytes.clone(), unsent_pongs);
+    let writer = write(sink, queue, backlog.clone(), unsent_pongs);
     let writer = tokio::spawn(writer).abort_handle();
     Writer {
         frames,
-        queued_bytes,
+        backlog,
         tasks: vec![reader, writer],
     }
 }
@@ -177,7 +195,7 @@ async fn read<S>(
 async fn write<S>(
     mut sink: futures_util::stream::SplitSink<WebSocketStream<S>, Message>,
     mut queue: mpsc::UnboundedReceiver<Message>,
-    queued_bytes: Arc<AtomicUsize>,
+    backlog: Arc<Mutex<Backlog>>,
     mut unsent_pongs: mpsc::Receiver<()>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -188,7 +206,10 @@ async fn write<S>(
             Some(message) = queue.recv() => {
                 let length = message.len();
                 result = sink.send(message).await;
-                queued_bytes.fetch_sub(length, Ordering::Relaxed);
+
+                let mut backlog = lock(&backlog);
+                backlog.bytes -= length;
+                backlog.queued_at.pop_front();
             }
             Some(()) = unsent_pongs.recv() => result = sink.flush().await,
             else => return,
