@@ -34,8 +34,9 @@ const BLOCKS_PER_REQUEST: u64 = 50;
 /// How many blocks before the local blockchain tip a download restarts when the peer is on another
 /// fork, in order to find the common ancestor.
 const FORK_WINDOW: u64 = 100;
-/// The rate, in KiB, at which documents are relayed that any stranger can supply (WS-16). Each goes
-/// to every peer, so a flood would otherwise fill the send queues of the slower ones.
+/// The rate, in KiB, at which those documents of one link are relayed that any stranger can supply
+/// (WS-16). Each goes to every peer, so a flood would otherwise fill the send queues of the slower
+/// ones.
 const RELAY_RATE: Rate = Rate::new(64, 2_048);
 
 /// The purpose of a pending request.
@@ -128,7 +129,8 @@ struct SyncLink {
 /// from a *source*, which is an address that the host [names](Self::add_source), or if the issuer
 /// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
 /// memory, and 1,000 pending documents of each kind: identities, certifications and memberships.
-/// Apart from the blocks of its chain, it relays 64 KiB of documents per second, or 2 MiB at once.
+/// Apart from the blocks of its chain, it relays 64 KiB of documents per second from each link, or
+/// 2 MiB at once.
 ///
 /// It asks each peer for its tip every minute, and closes the link of one that has stopped
 /// responding (WS-40).
@@ -179,7 +181,7 @@ pub struct Follower {
     has_caught_up: bool,
     /// The links that have met an obstacle, and have delivered no block since.
     obstructed: BTreeSet<LinkId>,
-    relay_limiter: TokenBucket,
+    relay_limiters: BTreeMap<LinkId, TokenBucket>,
     next_refresh: Instant,
     events: VecDeque<FollowerEvent>,
 }
@@ -198,7 +200,7 @@ impl Follower {
             orphans: BTreeMap::new(),
             has_caught_up: false,
             obstructed: BTreeSet::new(),
-            relay_limiter: TokenBucket::new(RELAY_RATE, now),
+            relay_limiters: BTreeMap::new(),
             next_refresh: now + REFRESH_INTERVAL,
             events: VecDeque::new(),
         }
@@ -295,6 +297,7 @@ impl Follower {
                 self.reported_tips.remove(&link);
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node);
+                self.relay_limiters.remove(&link);
             }
 
             // The block will arrive with the chunks.
@@ -317,11 +320,11 @@ impl Follower {
                     node.reject_document(now, link, &document);
                 }
             }
-            Ws2pEvent::Document { document, .. } => {
+            Ws2pEvent::Document { link, document } => {
                 let is_new = self.chain.pool.insert(&document);
                 if is_new {
                     self.report(&document);
-                    self.relay_within_limit(now, node, &document);
+                    self.relay_within_limit(now, node, link, &document);
                 }
             }
 
@@ -587,11 +590,22 @@ impl Follower {
         self.events.push_back(FollowerEvent::Accepted(document));
     }
 
-    /// Relays a document, unless earlier ones have used up [`RELAY_RATE`].
-    fn relay_within_limit(&mut self, now: Instant, node: &mut Ws2p, document: &Document) {
-        if self.relay_limiter.try_consume(now) {
-            let further_kib = document.json().len() / 1_024;
-            self.relay_limiter.consume(now, further_kib as u32);
+    /// Relays a document that arrived on `link`, if [`RELAY_RATE`] has room for it.
+    fn relay_within_limit(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        document: &Document,
+    ) {
+        let limiter = self.relay_limiters.entry(link);
+        let limiter = limiter.or_insert_with(|| TokenBucket::new(RELAY_RATE, now));
+        let kib = document.json().len().div_ceil(1_024);
+
+        // A debt for one large document would hold back all the small ones that follow it.
+        let mut charged = limiter.clone();
+        if charged.consume(now, kib as u32).is_none() {
+            *limiter = charged;
             node.publish(now, document);
         }
     }
@@ -717,7 +731,7 @@ impl Follower {
             }
 
             // A stranger can replay any old block as an orphan.
-            self.relay_within_limit(now, node, &block);
+            self.relay_within_limit(now, node, link, &block);
             if !self.chain.contains(&block.stamp()) {
                 self.report(&block);
                 node.add_block(now, block.stamp());

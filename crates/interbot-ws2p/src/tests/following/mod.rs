@@ -188,18 +188,19 @@ fn link_is_replaced_if_the_source_vanishes_before_its_first_response() {
 }
 
 #[test]
-fn flood_of_documents_is_relayed_only_up_to_the_rate_limit() {
+fn flood_of_documents_is_relayed_only_up_to_the_rate_limit_of_its_link() {
     let mut node = new_node("1", config(1));
     let mut follower = Follower::new(secs(0));
-    let [stranger, peer] = ["2", "3"].map(ScriptedPeer::new);
-    let link = stranger.handshake(&mut node, secs(0), "CONNECT");
-    peer.handshake(&mut node, secs(0), "CONNECT");
+    let peers = ["2", "3"].map(ScriptedPeer::new);
+    let [flooded, other] = peers
+        .each_ref()
+        .map(|peer| peer.handshake(&mut node, secs(0), "CONNECT"));
     actions(&mut node);
 
-    // Each transaction has almost 200 KiB.
-    let mut count_relayed = |second, flood: core::ops::Range<u8>| {
-        for index in flood {
-            let json = stranger.transaction(100, &index.to_string()).to_string();
+    // Each line of a transaction has almost 2 KiB.
+    let mut count_relayed = |second, link, lines, indices: core::ops::Range<u8>| {
+        for index in indices {
+            let json = peers[0].transaction(lines, &index.to_string()).to_string();
             node.handle_text(
                 secs(second),
                 link,
@@ -211,8 +212,11 @@ fn flood_of_documents_is_relayed_only_up_to_the_rate_limit() {
         }
         actions(&mut node).len()
     };
-    assert_eq!(count_relayed(0, 0..15), 11);
-    assert_eq!(count_relayed(3, 15..18), 1);
+    assert_eq!(count_relayed(0, flooded, 100, 0..15), 10);
+    assert_eq!(count_relayed(0, other, 100, 15..17), 2);
+    // A document that is too large for the rest of the allowance leaves that to smaller ones.
+    assert_eq!(count_relayed(0, flooded, 1, 17..19), 2);
+    assert_eq!(count_relayed(3, flooded, 100, 19..22), 1);
 }
 
 /// Runs a node with blocks 10 to 19 for five minutes. Its only peer responds to the first
