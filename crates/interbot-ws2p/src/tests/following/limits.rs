@@ -1,5 +1,9 @@
-//! A stranger fills every table of a node with the largest valid entries. The node stays within the
-//! bounds of section 5.1 of the specification, and its peers accept all that it sends.
+//! A stranger fills a node's tables of HEADs, peers and pending documents with the largest valid
+//! entries. The node stays within the bounds of section 5.1 of the specification, and its peers
+//! accept all that it sends.
+//!
+//! The tables of each link, the hashes of invalid documents, and the banned and sync keys are not
+//! filled. Their entries are small and of a fixed size, and no response lists them.
 
 use allocation_counter::measure;
 
