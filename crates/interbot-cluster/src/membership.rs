@@ -351,6 +351,11 @@ impl Cluster {
         own.into_iter().chain(others).find_map(|(key, address)| {
             let member = directory.get(&key)?;
 
+            // An observer on the same computer may see an address that no other computer can dial.
+            if address.ip().is_loopback() && !member.address.ip().is_loopback() {
+                return None;
+            }
+
             // An observer in the same private network sees an address that the others cannot dial.
             // A sole member takes it anyway, as it would when creating a cluster.
             let is_usable = is_public(address.ip())

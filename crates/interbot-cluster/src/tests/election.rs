@@ -243,6 +243,7 @@ fn leaving_cluster_emits_left_cluster_event_once() {
 fn member_list_is_updated_when_member_address_changes() {
     let private = IpAddr::from([10, 9, 9, 9]);
     let public = IpAddr::from([93, 184, 216, 34]);
+    let loopback = IpAddr::from([127, 0, 0, 1]);
 
     // An ordinary member, the controller, and a sole controller.
     for (size, position) in [(5, 3), (5, 0), (1, 0)] {
@@ -253,6 +254,7 @@ fn member_list_is_updated_when_member_address_changes() {
         let after_public = if size == 1 { private } else { public };
         for (ip, listed) in [
             (private, private),
+            (loopback, private),
             (public, public),
             (private, after_public),
         ] {
