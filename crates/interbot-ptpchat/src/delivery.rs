@@ -206,7 +206,9 @@ impl Ptpchat {
         } else {
             if !is_for_me && self.count_in_flight(Some(via)) >= MAX_FORWARDED_PER_NEIGHBOUR {
                 debug!(%via, %id, "dropping message because the forwarding queue is full");
-                self.expire_stuck_message(via);
+                if let Some(to) = &message.to {
+                    self.expire_stuck_message(via, to);
+                }
                 return Ok(());
             }
 
@@ -239,14 +241,16 @@ impl Ptpchat {
         result.map(|_| ())
     }
 
-    /// Lets the oldest stuck message from a neighbour expire, to make room for another (PT-8).
+    /// Lets a neighbour's oldest stuck message expire, to make room for one to `recipient` (PT-8).
     ///
     /// A recipient that has not admitted the sender never acknowledges. Its messages would
-    /// otherwise hold the neighbour's places for their whole TTL, and block all the others.
-    fn expire_stuck_message(&mut self, source: SocketAddr) {
+    /// otherwise hold the neighbour's places for their whole TTL, and block all the others. Those
+    /// for `recipient` itself stay, because the new one would be just as stuck.
+    fn expire_stuck_message(&mut self, source: SocketAddr, recipient: &ChatNode) {
         let now = self.now.instant;
         let is_stuck = |entry: &&mut InFlight| {
             entry.source == Some(source)
+                && entry.message.to.as_ref() != Some(recipient)
                 && entry.message.ttl > 0
                 && now.since(entry.queued_at) >= STUCK_AFTER
         };
