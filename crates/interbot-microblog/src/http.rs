@@ -37,9 +37,9 @@ pub enum BlogRequest {
 }
 
 impl BlogRequest {
-    /// The length in bytes up to which the host should accept the body of a response. A full server
-    /// lists 10,000 names of up to 255 bytes, each with a line break.
-    pub const MAX_RESPONSE_LEN: usize = MAX_NAMES * 256;
+    /// The length in bytes up to which the host should accept the body of a response. The server
+    /// cuts its list of peers to this length, which is enough for 4,096 of the longest names.
+    pub const MAX_RESPONSE_LEN: usize = 1 << 20;
 
     /// Returns the HTTP method: `GET` or `POST`.
     #[must_use]

@@ -18,7 +18,7 @@ use interbot::macros::debug;
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, StoredNamesError};
-use crate::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName};
+use crate::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogRequest};
 
 /// How long the rendezvous server keeps listing a peer's address after the latest `Hello` message
 /// from that address. This equals the protocol's session lifetime.
@@ -39,10 +39,6 @@ const CHALLENGE_TIMEOUTS: [Duration; 4] = [
 ];
 /// Rate limit for incoming datagrams, each of which can cost several signature operations.
 const DATAGRAM_RATE: Rate = Rate::new(1_000, 1_000);
-/// After a list of peers, the server refuses further ones for this long per [`PEER_LIST_UNIT`].
-const PEER_LIST_PAUSE: Duration = Duration::from_millis(100);
-/// A length in bytes. Shorter lists of peers are not limited.
-const PEER_LIST_UNIT: usize = 100_000;
 /// The `Hello` that the server sends as a return-routability check.
 const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
     flags: 0,
@@ -97,8 +93,6 @@ pub struct Rendezvous {
     udp: SocketAddr,
     names: Registry,
     next_rewrite: Instant,
-    /// Until this time, `GET /peers` is refused.
-    next_peer_list: Instant,
     listings: BTreeMap<SocketAddr, Listing>,
     challenges: BTreeMap<SocketAddr, Challenge>,
     challenge_count: u64,
@@ -138,7 +132,6 @@ impl Rendezvous {
             udp,
             names: Registry::decode(now, stored_names)?,
             next_rewrite: now,
-            next_peer_list: now,
             listings: BTreeMap::new(),
             challenges: BTreeMap::new(),
             challenge_count: 0,
@@ -178,7 +171,7 @@ impl Rendezvous {
                 let addresses = json!([address_json(SocketAddr::new(ip, self.udp.port()))]);
                 (200, addresses.to_string().into())
             }
-            ("GET", "/peers" | "/peers/") => self.list_peers(now),
+            ("GET", "/peers" | "/peers/") => (200, self.list_peers()),
             ("GET", path) => match path
                 .strip_prefix("/peers/")
                 .and_then(|name| self.describe(name))
@@ -197,27 +190,27 @@ impl Rendezvous {
         }
     }
 
-    /// Handles `GET /peers`, and returns the status and the body of the response.
-    fn list_peers(&mut self, now: Instant) -> (u16, Vec<u8>) {
-        if now < self.next_peer_list {
-            return (503, b"too many requests for the list of peers\n".into());
-        }
-
+    /// Returns the body of the response to `GET /peers`: as many names as a client accepts.
+    fn list_peers(&self) -> Vec<u8> {
         let names: BTreeSet<&BlogName> = self
             .listings
             .values()
             .map(|listing| &listing.name)
             .collect();
-        let lines: Vec<&str> = names
-            .iter()
-            .flat_map(|name| [name.as_str(), "\n"])
-            .collect();
-        let body = lines.concat();
+
+        let mut body = Vec::new();
+        for name in names {
+            let name = name.as_str().as_bytes();
+            if body.len() + name.len() + 1 > BlogRequest::MAX_RESPONSE_LEN {
+                break;
+            }
+            body.extend(name);
+            body.push(b'\n');
+        }
 
         // The host keeps each response until its client has read it.
-        let pause = PEER_LIST_PAUSE * (body.len() / PEER_LIST_UNIT) as u32;
-        self.next_peer_list = now + pause;
-        (200, body.into())
+        body.shrink_to_fit();
+        body
     }
 
     /// Handles a received datagram.

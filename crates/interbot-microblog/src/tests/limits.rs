@@ -7,7 +7,6 @@ use super::*;
 /// The bounds in section 7 of the specification, in bytes.
 const PEER_MEMORY: u64 = 2_000_000;
 const SERVER_MEMORY: u64 = 80_000_000;
-const RESPONSE_MEMORY: usize = 50_000_000;
 
 /// Returns a name of the greatest length, most of which JSON has to escape.
 fn longest_name(number: u32) -> BlogName {
@@ -172,17 +171,13 @@ fn full_server_stays_within_its_memory_and_sends_only_what_peers_accept() {
         let listing: Value =
             serde_json::from_slice(&ask(BlogRequest::Peer(longest_name(0))).1).unwrap();
         assert_eq!(listing["addresses"].as_array().unwrap().len(), 8);
-        assert_eq!(http::read_names(&ask(BlogRequest::Peers).1).len(), 10_000);
 
-        // The program keeps a response for up to 10 s, if its client does not read it.
-        let lists = (5_000..15_000)
-            .step_by(400)
-            .map(|ms| request(&mut server, ms, &BlogRequest::Peers));
-        let held: usize = lists.map(|(_, body)| body.len()).sum();
-        assert!(
-            (BlogRequest::MAX_RESPONSE_LEN..RESPONSE_MEMORY).contains(&held),
-            "{held}"
-        );
+        // The list is cut to 1 MiB, and one request for it does not affect the next.
+        for _ in 0..2 {
+            let (status, list) = ask(BlogRequest::Peers);
+            assert_eq!(status, 200);
+            assert_eq!(http::read_names(&list).len(), 4_096);
+        }
 
         // The checks are repeated, and the names are rewritten.
         server.handle_timeout(at(3_600_000).instant);
