@@ -245,11 +245,12 @@ impl Ptpchat {
     ///
     /// A recipient that has not admitted the sender never acknowledges. Its messages would
     /// otherwise hold the neighbour's places for their whole TTL, and block all the others. Those
-    /// for `recipient` itself stay, because the new one would be just as stuck.
+    /// for `recipient` itself stay, because the new one would be just as stuck. NACKs count too,
+    /// because a stranger can cause ones that nobody acknowledges.
     fn expire_stuck_message(&mut self, source: SocketAddr, recipient: &ChatNode) {
         let now = self.now.instant;
         let is_stuck = |entry: &&mut InFlight| {
-            entry.source == Some(source)
+            entry.charged_to == Some(source)
                 && entry.message.to.as_ref() != Some(recipient)
                 && entry.message.ttl > 0
                 && now.since(entry.queued_at) >= STUCK_AFTER
