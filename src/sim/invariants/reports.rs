@@ -202,6 +202,11 @@ impl ReportModel {
         run.has_synchronised |= run.is_synchronised;
         // A timeout excuses a neighbour only until the round has ended.
         if run.is_synchronised || state == SyncState::NoPeers {
+            let node = net.node(BotRef(bot));
+            run.offers.retain(|peer, offer| {
+                let link = node.member_link(&net.id(BotRef(*peer)));
+                offer.status.is_none_or(|(_, used)| link == Some(used))
+            });
             for offer in run.offers.values_mut() {
                 if offer.session.take().is_some() {
                     offer.entries.clear();
@@ -261,8 +266,8 @@ impl ReportModel {
         };
         let previous = run.offers.remove(&offerer);
 
-        // A round does not repeat a session that has ended, not even on a new link.
-        let offer = match previous.filter(|it| it.session.is_some() && !run.is_synchronised) {
+        // A round compares the trees with each neighbour once, and not again on a new link.
+        let offer = match previous.filter(|it| it.status.is_some() && !run.is_synchronised) {
             Some(mut previous) => {
                 previous.note_silence(net.local_time(peer));
                 previous.unanswered = 0;
