@@ -236,6 +236,12 @@ impl Replica {
         // The members that confirmed the local root may lack this neighbour's entries too.
         if is_first && summary.entries > self.entry_count() {
             self.round.mark_unsynchronised(now, &mut self.random);
+
+            // An outcome from an earlier link is outdated. It is discarded only once in a round, so
+            // that a neighbour cannot prolong the round by reconnecting.
+            if self.round.has_synced_with(&sender) && !self.round.has_postponed(&sender) {
+                self.round.postpone(sender);
+            }
         }
 
         // The neighbour is behind if it says so, or if its as-of date precedes entries that should
