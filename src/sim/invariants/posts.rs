@@ -114,6 +114,8 @@ struct Receiver {
     arrived: BTreeMap<PostId, Instant>,
     /// The posts that seemed older than this run (P-7.3), with the times of their arrival.
     misdated: BTreeMap<PostId, Instant>,
+    /// The posts that arrived before the bot had learnt of their author's admission.
+    premature: BTreeSet<PostId>,
     /// The authors for which the bot has reported a gap in this run.
     gaps: BTreeSet<BotId>,
 }
@@ -150,6 +152,7 @@ impl PostModel {
         receiver.handled.clear();
         receiver.arrived.clear();
         receiver.misdated.clear();
+        receiver.premature.clear();
         receiver.gaps.clear();
     }
 
@@ -196,7 +199,13 @@ impl PostModel {
             }
             SimObservation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
             SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
-            SimObservation::PostReceived(post) => receiver.on_receipt(net, bot, post),
+            SimObservation::PostReceived(post) => {
+                let ledger = net.hosts[bot].node().and_then(|node| node.ledger());
+                if ledger.is_some_and(|it| it.state().member(&post.id().author).is_none()) {
+                    receiver.premature.insert(post.id());
+                }
+                receiver.on_receipt(net, bot, post);
+            }
             SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, _))) => {
                 return self.on_accepted(net, subjects, bot, post);
             }
@@ -350,13 +359,14 @@ impl PostModel {
             // have been forwarded.
             let from = since.max(self.members_changed_at) + MAX_DELIVERY_DELAY;
             // A post that may still be in transit is not lost yet. Nor does the peer accept its own
-            // posts from the broadcast. The last two conditions excuse a post that the peer was
+            // posts from the broadcast. The last conditions excuse a post that the peer was
             // allowed to skip, or that `bot` could no longer supply.
             let is_lost = |(at, id): &&(Instant, PostId)| {
                 let is_due = from < *at && *at + MAX_TRANSIT_TIME <= net.now();
                 is_due
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].accepted.contains_key(id)
+                    && !self.receivers[&peer].premature.contains(id)
                     && !self.may_have_skipped(peer, id, *at)
                     && !self.may_have_expired(net, bot, id, *at)
             };
