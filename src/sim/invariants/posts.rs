@@ -17,6 +17,7 @@ use crate::api::{Json, Request, RequestId};
 use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostDelivery, PostId};
+use crate::protocol::membership::MemberStatus;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::{Instant, UnixMillis};
@@ -114,8 +115,8 @@ struct Receiver {
     arrived: BTreeMap<PostId, Instant>,
     /// The posts that seemed older than this run (P-7.3), with the times of their arrival.
     misdated: BTreeMap<PostId, Instant>,
-    /// The posts that arrived before the bot had learnt of their author's admission.
-    premature: BTreeSet<PostId>,
+    /// The posts that arrived while the bot's ledger did not let their author post (P-6, M-64).
+    unauthorised: BTreeSet<PostId>,
     /// The authors for which the bot has reported a gap in this run.
     gaps: BTreeSet<BotId>,
 }
@@ -152,7 +153,7 @@ impl PostModel {
         receiver.handled.clear();
         receiver.arrived.clear();
         receiver.misdated.clear();
-        receiver.premature.clear();
+        receiver.unauthorised.clear();
         receiver.gaps.clear();
     }
 
@@ -199,13 +200,7 @@ impl PostModel {
             }
             SimObservation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
             SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
-            SimObservation::PostReceived(post) => {
-                let ledger = net.hosts[bot].node().and_then(|node| node.ledger());
-                if ledger.is_some_and(|it| it.state().member(&post.id().author).is_none()) {
-                    receiver.premature.insert(post.id());
-                }
-                receiver.on_receipt(net, bot, post);
-            }
+            SimObservation::PostReceived(post) => receiver.on_receipt(net, bot, post),
             SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, _))) => {
                 return self.on_accepted(net, subjects, bot, post);
             }
@@ -366,7 +361,7 @@ impl PostModel {
                 is_due
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].accepted.contains_key(id)
-                    && !self.receivers[&peer].premature.contains(id)
+                    && !self.receivers[&peer].unauthorised.contains(id)
                     && !self.may_have_skipped(peer, id, *at)
                     && !self.may_have_expired(net, bot, id, *at)
             };
@@ -410,10 +405,17 @@ impl PostModel {
 }
 
 impl Receiver {
-    /// Notes the arrival of a post, and whether it seems older than this run of the bot, which may
-    /// then skip it (P-7.3).
+    /// Notes the arrival of a post, whether its author may post, and whether it seems older than
+    /// this run of the bot, which may then skip it (P-7.3).
     fn on_receipt(&mut self, net: &Network, bot: usize, post: &Post) {
         self.arrived.entry(post.id()).or_insert(net.now());
+
+        if let Some(ledger) = net.hosts[bot].node().and_then(|node| node.ledger()) {
+            let author = ledger.state().member(&post.id().author);
+            if author.is_none_or(|author| author.status == MemberStatus::Reader) {
+                self.unauthorised.insert(post.id());
+            }
+        }
 
         let clocks = net.clocks(bot);
         let age = Duration::from_millis(clocks.wall.0.saturating_sub(post.time().0));

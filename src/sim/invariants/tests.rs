@@ -418,6 +418,27 @@ fn post_that_an_open_link_loses_is_found() {
 }
 
 #[test]
+fn later_demotion_of_its_author_does_not_excuse_the_loss_of_a_post() {
+    expect(
+        LinkConsistency,
+        "stayed open",
+        async |sim, [_, bob, cat]| {
+            sim.ignore(CompleteDelivery);
+            sim.sleep(20 * SECOND).await;
+            intercept_post(sim, b"lost");
+
+            let demotion = ProposedChange::set_role("ann", api::MemberRole::Reader, None);
+            bob.propose(demotion, "").await.unwrap();
+            sim.sleep(SECOND).await;
+            cat.vote("1", Choice::Yes).await.unwrap();
+            sim.sleep(60 * SECOND).await;
+            assert!(sim.bot("ann").topic("news").publish(&()).await.is_err());
+            sim.settle().await;
+        },
+    );
+}
+
+#[test]
 fn gap_does_not_excuse_the_loss_of_a_correctly_dated_post() {
     expect(LinkConsistency, "stayed open", async |sim, [ann, ..]| {
         sim.ignore(CompleteDelivery);
