@@ -327,13 +327,7 @@ impl Run {
                 let kind = request_kind(request);
                 if kind == Ok(RequestKind::CompareTree) {
                     offer.entries = entries_lacked_by(net, bot, peer);
-                    offer.note_silence(now);
-                    // After a silence, a neighbour can be busy for long with the earlier requests.
-                    let earlier = offer.session.filter(|_| !self.is_synchronised);
-                    offer.session = Some(Transfer {
-                        longest_pause: earlier.map_or(Duration::ZERO, |it| it.longest_pause),
-                        ..Transfer::new(now)
-                    });
+                    offer.session = Some(Transfer::new(now));
                 }
                 offer.on_request(now, usize::from(kind != Ok(RequestKind::Upload)));
             }

@@ -229,7 +229,7 @@ impl BlobFetcher {
             offset,
             bytes,
         } = fragment;
-        // An unrequested blob is no violation, because its request may have timed out.
+        // An unrequested blob is no violation.
         let Some(&length) = self.requested.get(hash) else {
             return Ok(FragmentOutcome::Ignored);
         };
@@ -248,8 +248,7 @@ impl BlobFetcher {
             self.incoming = Some((*hash, BytesMut::with_capacity(length as usize)));
         }
 
-        // A fragment that does not continue the current blob is no violation. It may be the
-        // remainder of a transfer that has timed out here.
+        // A fragment that does not continue the current blob is no violation either.
         let Some((current, received)) = &mut self.incoming else {
             return Ok(FragmentOutcome::Ignored);
         };
@@ -276,6 +275,19 @@ impl BlobFetcher {
         }
         self.complete_request(now, hash);
         Ok(FragmentOutcome::Complete(value))
+    }
+
+    /// Removes and returns all waiting entries, because the fragments have stalled.
+    ///
+    /// The requests stay outstanding, since the neighbour still has them queued. If they
+    /// were repeated, it would send each blob twice. On a slow line, the useless copies would take
+    /// so long that they would look like another stall.
+    fn handle_timeout(&mut self, now: Instant) -> impl Iterator<Item = (SignedEntry, EntryOrigin)> {
+        self.deadline = Some(now + FRAGMENT_TIMEOUT);
+        self.queue.clear();
+        self.skipped.clear();
+        self.counts.fill(0);
+        core::mem::take(&mut self.waiting).into_values()
     }
 
     fn complete_request(&mut self, now: Instant, hash: &ValueHash) {
@@ -372,8 +384,7 @@ impl BlobFetchers {
         for (link, fetcher) in &mut self.0 {
             if fetcher.deadline.is_some_and(|deadline| deadline <= now) {
                 debug!(?link, entries = fetcher.len(), "blob requests timed out");
-                // Resetting the whole fetcher also forgets its requests and any partial blob.
-                let entries = core::mem::take(fetcher).waiting.into_values();
+                let entries = fetcher.handle_timeout(now);
                 overdue.extend(entries.map(|(signed, origin)| (*link, signed, origin)));
             }
         }

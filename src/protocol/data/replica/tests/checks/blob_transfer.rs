@@ -251,4 +251,8 @@ fn blob_that_is_offered_again_is_not_requested_twice() {
         [29_999, 30_000].map(|ms| bot.fetchers.take_overdue(at(ms)).len()),
         [0, 1]
     );
+
+    bot.offer(ANN, blob);
+    assert_eq!(bot.requests(31_000, ANN), []);
+    assert_eq!(bot.fetchers.take_overdue(at(60_000)).len(), 1);
 }
