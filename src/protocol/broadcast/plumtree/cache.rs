@@ -47,14 +47,6 @@ impl PeerSet {
         }
     }
 
-    /// Returns the lowest peer table index in the set, or `None` if the set is empty.
-    pub(super) fn first(self) -> Option<usize> {
-        if self.0 == 0 {
-            return None;
-        }
-        usize::try_from(self.0.trailing_zeros()).ok()
-    }
-
     pub(super) const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }

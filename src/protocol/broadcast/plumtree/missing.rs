@@ -187,21 +187,23 @@ impl MissingSet {
 
     /// Removes the peer in `slot` from the peers that can supply each missing message.
     ///
-    /// Messages that only this peer announced are abandoned. Those that it announced first pass to
-    /// another announcer.
+    /// Messages that it announced first pass to another announcer that is below its limit (S-5.1),
+    /// and are abandoned if there is none.
     pub(super) fn remove_peer(&mut self, slot: usize, peers: &mut PeerSlots) {
         self.entries.retain(|_, missing| {
             missing.holders.remove(PeerSet::single(slot));
             missing.requested_from.remove(PeerSet::single(slot));
             if missing.first_announcer == slot {
-                let Some(next) = missing.holders.first() else {
+                let successor = peers.iter_mut().find(|(other, peer)| {
+                    missing.holders.intersects(PeerSet::single(*other))
+                        && peer.score.outstanding < MAX_OUTSTANDING
+                });
+                let Some((next, peer)) = successor else {
                     self.schedule.remove(&(missing.request_at, missing.order));
                     return false;
                 };
                 missing.first_announcer = next;
-                if let Some(peer) = peers.get_mut(next) {
-                    peer.score.outstanding += 1;
-                }
+                peer.score.outstanding += 1;
             }
             true
         });

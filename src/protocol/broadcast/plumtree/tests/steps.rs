@@ -267,6 +267,23 @@ fn ihave_flood_leaves_set_of_missing_messages_bounded() {
 }
 
 #[test]
+fn peer_that_reconnects_cannot_pass_on_more_missing_messages_than_the_limit() {
+    let mut plumtree = linked(&[ANN]);
+    let memory = allocation_counter::measure(|| {
+        for batch in 0..300 {
+            let numbers = Vec::from_iter(batch * 64..(batch + 1) * 64);
+            plumtree.handle_link_up(ms(0), BOB, RTT);
+            plumtree.handle_message(ms(0), BOB, ihave(&numbers));
+            plumtree.handle_message(ms(0), ANN, ihave(&numbers));
+            plumtree.handle_link_down(ms(0), BOB);
+            actions(&mut plumtree);
+        }
+    });
+    assert_eq!(plumtree.missing.len(), 16_384);
+    assert!(memory.bytes_max < 5 << 20, "{memory:?}");
+}
+
+#[test]
 fn message_flood_leaves_cache_bounded() {
     let mut plumtree = linked(&[ANN, BOB]);
     let big = Bytes::from(vec![0; 60 * 1024]);
