@@ -20,7 +20,7 @@ use super::hostile::{outsider, outsider_identity};
 use crate::directory::{SignedDirectory, signing_input, vote_bytes};
 use crate::joining::arrival_bytes;
 use crate::links::LinkPurpose;
-use crate::message::{Applicant, ClusterMessage as M, KeyLookup, MAX_SEALED_LEN};
+use crate::message::{Applicant, ClusterMessage as M, KeyLookup, MAX_SEALED_LEN, SEALED_INFO};
 use crate::texts::Segment;
 use crate::{
     Cluster, ClusterAction, ClusterConfig, ClusterId, ClusterMember, Directory, DirectoryVersion,
@@ -158,6 +158,18 @@ fn sealed(to: BotId, number: u32, len: usize) -> M {
     let mut sealed = number.to_be_bytes().to_vec();
     sealed.resize(len, 0);
     let sealed = sealed.into();
+    M::Sealed { to, sealed }
+}
+
+/// Returns a SEALED that the victim can decrypt, and that `sender` has signed.
+fn sealed_by(sender: u32) -> M {
+    let to = key(VICTIM);
+    let text = [&key(sender).as_bytes()[..], &[0; MAX_TEXT_LEN]].concat();
+    let signature = sign(sender, "sealed", &[to.as_bytes(), &text[..]].concat());
+    let signed = [&text[..], &signature].concat();
+
+    let sealed = RustCrypto.hpke_seal(to.as_bytes(), SEALED_INFO, &signed, &[4; 32]);
+    let sealed = sealed.expect("the victim's key is valid").into();
     M::Sealed { to, sealed }
 }
 
@@ -384,6 +396,18 @@ fn member_with_full_tables_stays_within_its_bounds() {
         let mut member = Victim::new(Some(directory(RIVAL, version(1, 0), 2..64)));
         let controller = member.connect(RIVAL, &[]);
 
+        // Strangers call twice as fast as the member reports them, for just under a minute.
+        for bot in 200..319 {
+            member.receive(controller, &sealed_by(bot));
+            let renew = M::Renew {
+                version: version(1, 0),
+                round: bot,
+            };
+            member.receive(controller, &renew);
+            member.wait(SECOND / 2);
+        }
+        assert_eq!(member.cluster.unknown_senders.len(), 10 + 59);
+
         // The controller replaces the other members, again and again.
         for round in 1..64 {
             let first = 1_000 + 62 * round;
@@ -400,8 +424,8 @@ fn member_with_full_tables_stays_within_its_bounds() {
             member.receive(controller, &controllers(8 * bot));
             member.receive(controller, &poll(bot));
         }
-        // Members, applicants, and the dials to the controller and the requesters of lookups.
-        assert_eq!(member.cluster.links.len(), 63 + 64 + 1 + 16);
+        // Members, applicants, and the dials to the requesters of lookups.
+        assert_eq!(member.cluster.links.len(), 63 + 64 + 16);
 
         member.sent_bytes = 0;
         for _ in 0..100 {
