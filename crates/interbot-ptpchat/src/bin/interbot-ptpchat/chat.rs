@@ -89,11 +89,7 @@ impl Chat {
     pub(crate) async fn execute_actions(&mut self) -> io::Result<()> {
         while let Some(action) = self.node.poll() {
             match action {
-                PtpchatAction::Send(to, bytes) => {
-                    if !self.net.send(to, bytes).await {
-                        self.node.handle_disconnected(self.clock.now(), to);
-                    }
-                }
+                PtpchatAction::Send(to, bytes) => self.net.send(to, bytes).await,
                 PtpchatAction::Connect(to) => self.net.connect(to),
                 PtpchatAction::Disconnect(peer) => self.net.disconnect(peer),
                 PtpchatAction::Notify(event) => self.handle_event(event)?,

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::mpsc::{
+    Receiver, Sender, UnboundedReceiver, UnboundedSender, channel, unbounded_channel,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// Maximum number of messages queued for one stream. If it is exceeded, the stream is closed.
-const SEND_QUEUE_CAPACITY: usize = 1_024;
 /// Maximum number of bytes queued for one stream. Further messages are dropped, as on UDP.
 const SEND_QUEUE_BYTES: usize = 1 << 20;
 /// Timeout for opening a TCP connection.
@@ -46,20 +46,19 @@ type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
 struct Stream {
     id: u64,
-    queue: Sender<Queued>,
+    queue: UnboundedSender<Queued>,
     /// One permit for each byte that can still be queued.
     room: Arc<Semaphore>,
     task: AbortHandle,
 }
 
 impl Stream {
-    /// Queues or drops a message. Returns `false` if the stream must be closed.
-    fn send(&self, bytes: Vec<u8>) -> bool {
+    /// Queues a message, or drops it if there is no room. The state machine retransmits it then.
+    fn send(&self, bytes: Vec<u8>) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        match self.room.clone().try_acquire_many_owned(length) {
-            Ok(share) => self.queue.try_send((bytes, share)).is_ok(),
-            // A burst of attachments can exceed the limit. The state machine retransmits them.
-            Err(_) => true,
+        if let Ok(share) = self.room.clone().try_acquire_many_owned(length) {
+            // This fails only if the stream has ended, which its task reports.
+            let _ = self.queue.send((bytes, share));
         }
     }
 }
@@ -145,21 +144,16 @@ impl Net {
         }
     }
 
-    /// Sends a message. Returns `false`, and closes the stream, if too many messages wait for it.
-    pub(crate) async fn send(&mut self, to: SocketAddr, bytes: Vec<u8>) -> bool {
+    pub(crate) async fn send(&self, to: SocketAddr, bytes: Vec<u8>) {
         match self {
             Self::Udp(socket) => {
                 // The state machine retransmits lost messages.
                 let _ = socket.send_to(&bytes, to).await;
-                true
             }
             Self::Tcp(streams) => {
-                let stream = streams.open.get(&to);
-                let has_failed = stream.is_some_and(|stream| !stream.send(bytes));
-                if has_failed {
-                    self.disconnect(to);
+                if let Some(stream) = streams.open.get(&to) {
+                    stream.send(bytes);
                 }
-                !has_failed
             }
         }
     }
@@ -226,7 +220,7 @@ impl Streams {
 
         self.last_id += 1;
         let id = self.last_id;
-        let (queue, messages) = channel(SEND_QUEUE_CAPACITY);
+        let (queue, messages) = unbounded_channel();
         let task = tokio::spawn(run_stream(
             stream,
             peer,
@@ -259,7 +253,7 @@ async fn run_stream(
     peer: SocketAddr,
     id: u64,
     event_sender: Sender<StreamEvent>,
-    mut messages: Receiver<Queued>,
+    mut messages: UnboundedReceiver<Queued>,
 ) {
     let (mut from, mut to) = stream.split();
     let reading = async {
@@ -316,12 +310,12 @@ mod tests {
 
         // The runtime has one thread, so nothing is written during the burst.
         for _ in 0..100 {
-            assert!(ann.send(bob_address, vec![0; LEN]).await);
+            ann.send(bob_address, vec![0; LEN]).await;
         }
         let mut queued = vec![0; SEND_QUEUE_BYTES / LEN * LEN];
         bob.read_exact(&mut queued).await.unwrap();
 
-        assert!(ann.send(bob_address, vec![1; LEN]).await);
+        ann.send(bob_address, vec![1; LEN]).await;
         assert_eq!(bob.read_u8().await.unwrap(), 1);
     }
 
