@@ -266,7 +266,7 @@ impl ReportModel {
         };
         let previous = run.offers.remove(&offerer);
 
-        // A round compares the trees with each neighbour once, and not again on a new link.
+        // A round need not compare the trees with a neighbour again on a new link.
         let offer = match previous.filter(|it| it.status.is_some() && !run.is_synchronised) {
             Some(mut previous) => {
                 previous.note_silence(net.local_time(peer));
