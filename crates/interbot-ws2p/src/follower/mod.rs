@@ -34,10 +34,11 @@ const BLOCKS_PER_REQUEST: u64 = 50;
 /// How many blocks before the local blockchain tip a download restarts when the peer is on another
 /// fork, in order to find the common ancestor.
 const FORK_WINDOW: u64 = 100;
-/// The rate, in KiB, at which those documents of one link are relayed that any stranger can supply
-/// (WS-16). Each goes to every peer, so a flood would otherwise fill the send queues of the slower
-/// ones.
+/// The rate, in KiB, at which documents are relayed that any stranger can supply (WS-16). Each goes
+/// to every peer, so a flood would otherwise fill the send queues of the slower ones.
 const RELAY_RATE: Rate = Rate::new(64, 2_048);
+/// The part of [`RELAY_RATE`] that the documents from one link may use.
+const LINK_RELAY_RATE: Rate = Rate::new(32, 1_024);
 
 /// The purpose of a pending request.
 enum Purpose {
@@ -129,8 +130,8 @@ struct SyncLink {
 /// from a *source*, which is an address that the host [names](Self::add_source), or if the issuer
 /// is among the node's [members](Ws2p::set_members) (WS-37). It keeps the latest 1,000 blocks in
 /// memory, and 1,000 pending documents of each kind: identities, certifications and memberships.
-/// Apart from the blocks of its chain, it relays 64 KiB of documents per second from each link, or
-/// 2 MiB at once.
+/// Apart from the blocks of its chain, it relays 64 KiB of documents per second, or 2 MiB at once.
+/// Those from one link may use half of that.
 ///
 /// It asks each peer for its tip every minute, and closes the link of one that has stopped
 /// responding (WS-40).
@@ -181,7 +182,8 @@ pub struct Follower {
     has_caught_up: bool,
     /// The links that have met an obstacle, and have delivered no block since.
     obstructed: BTreeSet<LinkId>,
-    relay_limiters: BTreeMap<LinkId, TokenBucket>,
+    relay_limiter: TokenBucket,
+    link_relay_limiters: BTreeMap<LinkId, TokenBucket>,
     next_refresh: Instant,
     events: VecDeque<FollowerEvent>,
 }
@@ -200,7 +202,8 @@ impl Follower {
             orphans: BTreeMap::new(),
             has_caught_up: false,
             obstructed: BTreeSet::new(),
-            relay_limiters: BTreeMap::new(),
+            relay_limiter: TokenBucket::new(RELAY_RATE, now),
+            link_relay_limiters: BTreeMap::new(),
             next_refresh: now + REFRESH_INTERVAL,
             events: VecDeque::new(),
         }
@@ -297,7 +300,7 @@ impl Follower {
                 self.reported_tips.remove(&link);
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node);
-                self.relay_limiters.remove(&link);
+                self.link_relay_limiters.remove(&link);
             }
 
             // The block will arrive with the chunks.
@@ -590,7 +593,7 @@ impl Follower {
         self.events.push_back(FollowerEvent::Accepted(document));
     }
 
-    /// Relays a document that arrived on `link`, if [`RELAY_RATE`] has room for it.
+    /// Relays a document that arrived on `link`, if both rate limits have room for it.
     fn relay_within_limit(
         &mut self,
         now: Instant,
@@ -598,14 +601,15 @@ impl Follower {
         link: LinkId,
         document: &Document,
     ) {
-        let limiter = self.relay_limiters.entry(link);
-        let limiter = limiter.or_insert_with(|| TokenBucket::new(RELAY_RATE, now));
-        let kib = document.json().len().div_ceil(1_024);
+        let limiter = self.link_relay_limiters.entry(link);
+        let limiter = limiter.or_insert_with(|| TokenBucket::new(LINK_RELAY_RATE, now));
+        let kib = document.json().len().div_ceil(1_024) as u32;
 
         // A debt for one large document would hold back all the small ones that follow it.
-        let mut charged = limiter.clone();
-        if charged.consume(now, kib as u32).is_none() {
-            *limiter = charged;
+        let has_room = |bucket: &TokenBucket| bucket.clone().consume(now, kib).is_none();
+        if has_room(limiter) && has_room(&self.relay_limiter) {
+            limiter.consume(now, kib);
+            self.relay_limiter.consume(now, kib);
             node.publish(now, document);
         }
     }

@@ -188,11 +188,11 @@ fn link_is_replaced_if_the_source_vanishes_before_its_first_response() {
 }
 
 #[test]
-fn flood_of_documents_is_relayed_only_up_to_the_rate_limit_of_its_link() {
+fn flood_of_documents_is_relayed_only_up_to_the_limits_of_its_link_and_of_the_node() {
     let mut node = new_node("1", config(1));
     let mut follower = Follower::new(secs(0));
-    let peers = ["2", "3"].map(ScriptedPeer::new);
-    let [flooded, other] = peers
+    let peers = ["2", "3", "4"].map(ScriptedPeer::new);
+    let [flooded, other, third] = peers
         .each_ref()
         .map(|peer| peer.handshake(&mut node, secs(0), "CONNECT"));
     actions(&mut node);
@@ -210,13 +210,14 @@ fn flood_of_documents_is_relayed_only_up_to_the_rate_limit_of_its_link() {
         for event in events(&mut node) {
             follower.handle_event(secs(second), &mut node, event);
         }
-        actions(&mut node).len()
+        actions(&mut node).len() / (peers.len() - 1)
     };
-    assert_eq!(count_relayed(0, flooded, 100, 0..15), 10);
-    assert_eq!(count_relayed(0, other, 100, 15..17), 2);
+    assert_eq!(count_relayed(0, flooded, 100, 0..8), 5);
+    assert_eq!(count_relayed(0, other, 100, 8..12), 4);
+    assert_eq!(count_relayed(0, third, 100, 12..17), 1);
     // A document that is too large for the rest of the allowance leaves that to smaller ones.
     assert_eq!(count_relayed(0, flooded, 1, 17..19), 2);
-    assert_eq!(count_relayed(3, flooded, 100, 19..22), 1);
+    assert_eq!(count_relayed(6, flooded, 100, 19..22), 1);
 }
 
 /// Runs a node with blocks 10 to 19 for five minutes. Its only peer responds to the first
