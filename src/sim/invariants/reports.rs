@@ -236,15 +236,16 @@ impl ReportModel {
             if missing.is_empty() || !subjects.is_honest(net, peer) {
                 continue;
             }
-            if !offer.has_timed_out(net.local_time(bot)) && !offer.is_left_to_peer(net, bot, peer) {
+            let has_timed_out = offer.has_timed_out(net.local_time(bot));
+            if !has_timed_out && !offer.is_left_to_peer(net, bot, peer) {
                 let count = missing.len();
                 let peer = subjects.name(peer);
                 let message = format!("is synchronised without {count} entries of {peer}");
                 return Invariant::TruthfulReports.violated(bot, message);
             }
 
-            // The bot need not wait for this neighbour, but their roots differ.
-            if missing.iter().any(|date| *date <= run.as_of) {
+            // The bot need not wait for this neighbour, but only others can then confirm its data.
+            if has_timed_out || missing.iter().any(|date| *date <= run.as_of) {
                 confirmers = confirmers.saturating_sub(1);
             }
         }

@@ -65,6 +65,35 @@ fn bots_do_not_confirm_each_other_while_their_source_restarts() {
 }
 
 #[test]
+fn source_that_stalls_does_not_confirm_a_bot_that_lacks_its_latest_values() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = slow_community(&sim, 40_000).await;
+        for bot in [&bob, &cleo] {
+            sim.stop(bot).await;
+        }
+
+        // The values are so new that the roots are equal as of bob's first query.
+        put_large_values(&ann, 60).await;
+        let bob = sim.restart(&bob).await;
+        while bob.status().await.unwrap().data.phase != SyncPhase::Fetching {
+            sim.sleep(SECOND / 100).await;
+        }
+        sim.sleep(SECOND / 2).await;
+
+        // His session times out before the first value, but the link survives.
+        sim.partition([&ann], [&bob]);
+        for second in 0..120 {
+            if second == 32 {
+                sim.heal();
+            }
+            assert!(!is_synchronised(&bob).await || count_values(&bob).await == 60);
+            sim.sleep(SECOND).await;
+        }
+        assert!(is_synchronised(&bob).await);
+    });
+}
+
+#[test]
 fn bot_is_no_longer_synchronised_once_a_neighbour_with_more_data_returns() {
     Sim::run(1, async |sim| {
         let [ann, bob, cleo] = write_alone(&sim).await;

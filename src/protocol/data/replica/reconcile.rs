@@ -598,6 +598,16 @@ impl Replica {
         self.neighbours
             .on_session_ended(self.now.instant, link, outcome, accepted);
 
+        // Future entries are not yet missing.
+        let has_missed_entries = match outcome {
+            SyncOutcome::Converged => false,
+            SyncOutcome::Diverged => session.refused_until().is_none(),
+            SyncOutcome::Aborted => true,
+        };
+        if has_missed_entries {
+            self.round.on_entries_missed(&session.peer());
+        }
+
         // Whatever made the latest round fail, such as a slow clock, may be over.
         if outcome == SyncOutcome::Converged {
             self.start_round_if_unconfirmed();

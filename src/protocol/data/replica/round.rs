@@ -401,6 +401,14 @@ impl SyncRound {
         self.outcomes.insert(peer, outcome);
     }
 
+    /// Notes that a session with `peer` has left entries behind. They can be newer than the as-of
+    /// date of its report, which would then match although this bot lacks them.
+    pub(super) fn on_entries_missed(&mut self, peer: &BotId) {
+        if let Some(report) = self.reports.get_mut(peer) {
+            report.has_newer_entries = true;
+        }
+    }
+
     /// Notes that a session was cut short. That says nothing about `peer`, which may be honest and
     /// have a slow line, so it remains to be tried.
     pub(super) fn postpone(&mut self, peer: BotId) {
