@@ -65,6 +65,28 @@ fn bots_do_not_confirm_each_other_while_their_source_restarts() {
 }
 
 #[test]
+fn bots_do_not_confirm_each_other_while_their_downloads_stall() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = write_alone(&sim).await;
+        let bots = [sim.restart(&bob).await, sim.restart(&cleo).await];
+        sim.sleep(25 * SECOND).await;
+
+        // Their sessions time out, but the links survive.
+        sim.partition([&ann], []);
+        for second in 0..120 {
+            if second == 32 {
+                sim.heal();
+            }
+            for bot in &bots {
+                assert!(!is_synchronised(bot).await || count_values(bot).await == 60);
+            }
+            sim.sleep(SECOND).await;
+        }
+        assert!(is_synchronised(&bots[0]).await && is_synchronised(&bots[1]).await);
+    });
+}
+
+#[test]
 fn source_that_stalls_does_not_confirm_a_bot_that_lacks_its_latest_values() {
     Sim::run(1, async |sim| {
         let [ann, bob, cleo] = slow_community(&sim, 40_000).await;

@@ -577,7 +577,13 @@ impl Replica {
             !self.round.has_postponed(&peer) && self.neighbours.replicas().any(is_waiting);
 
         if session.is_expired(now, false) {
+            // A neighbour that has delivered entries probably has more. It need not even have been
+            // silent, because this bot may have been suspended.
+            let is_resumable = session.accepted() > 0 && self.round.may_resume_download(now);
             self.finish_session(SyncOutcome::Aborted);
+            if is_resumable {
+                self.round.postpone(peer);
+            }
         } else if session.is_expired(now, is_contended) {
             self.finish_session(SyncOutcome::Aborted);
             self.round.postpone(peer);

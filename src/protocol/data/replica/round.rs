@@ -30,9 +30,9 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SERVING_WAIT: Duration = Duration::from_secs(60);
 /// Time allowed for a link to reopen after it has closed during a session.
 const RECONNECTION_WAIT: Duration = Duration::from_secs(10);
-/// Age of a round after which it no longer waits for a link to reopen. A Byzantine neighbour could
-/// otherwise keep it from ending.
-const MAX_RECONNECTION_AGE: Duration = Duration::from_secs(600);
+/// Age of a round after which it no longer waits for an interrupted download to resume. A Byzantine
+/// neighbour could otherwise keep it from ending.
+const MAX_RESUMPTION_AGE: Duration = Duration::from_secs(600);
 /// Time allowed for synced entries to propagate before the members are asked for their Merkle roots
 /// again.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
@@ -418,10 +418,14 @@ impl SyncRound {
         }
     }
 
+    pub(super) fn may_resume_download(&self, now: Instant) -> bool {
+        !self.is_idle() && now.since(self.started_at) < MAX_RESUMPTION_AGE
+    }
+
     /// Gives a neighbour whose link has closed during a download time to return. The others may
     /// lack its entries too, and would confirm the local root at once.
     pub(super) fn wait_for_reconnection(&mut self, now: Instant) {
-        if !self.is_idle() && now.since(self.started_at) < MAX_RECONNECTION_AGE {
+        if self.may_resume_download(now) {
             let until = now + RECONNECTION_WAIT;
             self.phase = match self.phase {
                 Phase::QueryScheduled { until: at } => Phase::QueryScheduled {
