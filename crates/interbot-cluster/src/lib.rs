@@ -399,12 +399,14 @@ impl Cluster {
     }
 
     /// Returns `true` if this bot is its cluster's controller and holds the leader lease with at
-    /// least a fifth of its duration left. No other member can hold the lease at the same time.
+    /// least a fifth of its duration left at `now`. No other member can then hold the lease.
     #[must_use]
-    pub fn can_act(&self) -> bool {
-        self.membership
-            .as_ref()
-            .is_some_and(|membership| membership.election.can_act(self.now.instant))
+    pub fn can_act(&self, now: Now) -> bool {
+        !self.was_suspended(now)
+            && self
+                .membership
+                .as_ref()
+                .is_some_and(|membership| membership.election.can_act(now.instant))
     }
 
     /// Returns the address of the relay, or `None` if this bot is the relay.
@@ -420,20 +422,24 @@ impl Cluster {
     /// Updates the current time, and gives up the leader lease if the clocks show that the computer
     /// was suspended (G-13).
     fn advance_clock(&mut self, now: Now) {
-        let instant = self.now.instant.max(now.instant);
-        let elapsed_ms =
-            u64::try_from(instant.since(self.now.instant).as_millis()).unwrap_or(u64::MAX);
-        let wall_elapsed_ms = now.wall.0.saturating_sub(self.now.wall.0);
-        // The monotonic clock may stand still during a suspend, while the wall clock goes on.
-        let was_suspended = wall_elapsed_ms > elapsed_ms.saturating_add(SUSPEND_THRESHOLD_MS);
-
-        self.now = Now {
-            instant,
-            wall: now.wall,
-        };
-        if was_suspended && let Some(membership) = &mut self.membership {
+        if self.was_suspended(now)
+            && let Some(membership) = &mut self.membership
+        {
             membership.election.invalidate_lease();
         }
+        self.now = Now {
+            instant: self.now.instant.max(now.instant),
+            wall: now.wall,
+        };
+    }
+
+    /// Returns `true` if the wall clock has gone on since the latest input while the monotonic
+    /// clock stood still.
+    fn was_suspended(&self, now: Now) -> bool {
+        let elapsed = now.instant.since(self.now.instant);
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let wall_elapsed_ms = now.wall.0.saturating_sub(self.now.wall.0);
+        wall_elapsed_ms > elapsed_ms.saturating_add(SUSPEND_THRESHOLD_MS)
     }
 
     fn sign(&self, label: &str, bytes: &[u8]) -> [u8; 64] {

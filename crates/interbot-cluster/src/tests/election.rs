@@ -361,8 +361,13 @@ fn suspended_controller_loses_its_lease() {
     let members = net.add_members(5);
     let old = net.controller(members[0]);
     // The monotonic clock stops, so by that clock the lease is still valid on resume.
+    assert!(net.cluster(old).can_act(net.clock(old)));
     net.env.suspend(old, 20 * SECOND);
-    net.run_for(30 * SECOND);
+    net.run_for(19 * SECOND);
+    // A host may ask before it has passed in any input.
+    assert!(!net.cluster(old).can_act(net.clock(old)));
+
+    net.run_for(11 * SECOND);
     assert_eq!(net.lease_holders().len(), 1);
     assert_ne!(net.lease_holders(), [old]);
     assert_eq!(net.directory(old), net.directory(net.lease_holders()[0]));

@@ -293,7 +293,7 @@ impl Victim {
             let link = self.connect(member, &[]);
             self.receive(link, &ack(stored, 1));
         }
-        assert!(self.cluster.can_act());
+        assert!(self.cluster.can_act(self.now));
     }
 
     /// Sends each kind of message on the oldest open link of each purpose, and lets all expire.

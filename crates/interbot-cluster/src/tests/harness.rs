@@ -288,11 +288,12 @@ impl ClusterNetwork {
     /// lease.
     pub(super) fn lease_holders(&self) -> Vec<usize> {
         let has_lease = |bot: &usize| {
-            let now = self.clock(*bot).instant;
+            let now = self.clock(*bot);
             !self.env.is_suspended(*bot)
                 && self
                     .membership(*bot)
-                    .is_some_and(|membership| membership.election.has_lease(now))
+                    .is_some_and(|membership| membership.election.has_lease(now.instant))
+                && !self.cluster(*bot).was_suspended(now)
         };
         (0..self.bots.len()).filter(has_lease).collect()
     }

@@ -277,6 +277,8 @@ fn check_recovery(seed: u64) {
 #[test]
 fn network_recovers_from_random_faults() {
     check_seeds(0..20, check_recovery);
+    // A replaced controller resumes, and has no input at first.
+    check_recovery(7_493);
 }
 
 #[test]
