@@ -744,17 +744,20 @@ impl Cluster {
             return;
         };
 
+        let was_waiting = stream.is_waiting();
         let verdict = stream.receive(now, &segment);
+        let is_last_confirmed = was_waiting && !stream.is_waiting();
         let acknowledgement = stream.acknowledgement();
 
-        if verdict == Verdict::Deliver {
-            if path == Path::Routed {
-                self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
-            }
-            if !segment.text.is_empty() {
-                let text = segment.text;
-                self.notify(ClusterEvent::Text { friend, text });
-            }
+        // Both friends count the idle time from a text's arrival, which an outage can delay.
+        // Otherwise the recipient would go on using a session that the sender has ended.
+        if path == Path::Routed && (verdict == Verdict::Deliver || is_last_confirmed) {
+            self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
+        }
+
+        if verdict == Verdict::Deliver && !segment.text.is_empty() {
+            let text = segment.text;
+            self.notify(ClusterEvent::Text { friend, text });
         }
 
         if verdict != Verdict::Ignore {

@@ -279,6 +279,8 @@ fn network_recovers_from_random_faults() {
     check_seeds(0..20, check_recovery);
     // A replaced controller resumes, and has no input at first.
     check_recovery(7_493);
+    // An outage delays a routed text, and its recipient writes almost ten minutes later.
+    check_recovery(8_127);
 }
 
 #[test]
