@@ -17,8 +17,9 @@ use super::harness::{ClusterNetwork, RELAY};
 use super::hostile::outsider;
 use super::texts::{received, reported};
 
-/// Twenty leases. A cluster that has lost its majority takes ten of them to dissolve (G-16).
-const RECOVERY_TIME: Duration = Duration::from_secs(600);
+/// The twenty leases in which a cluster without a majority dissolves (G-16), and ten seconds in
+/// which its last member joins another.
+const RECOVERY_TIME: Duration = Duration::from_secs(610);
 /// How long a join or a text may take in a working network.
 const MINUTE: Duration = Duration::from_secs(60);
 const FAULTS: usize = 16;
