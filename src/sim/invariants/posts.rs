@@ -387,7 +387,11 @@ impl PostModel {
         let is_misdated = (receiver.misdated.range(id..))
             .take_while(|(other, _)| other.author == id.author)
             .any(|(other, arrived_at)| other == id || *arrived_at <= at);
-        is_before_start || is_overtaken || (is_misdated && receiver.gaps.contains(&id.author))
+        // A suspension can hold a post up until the bot no longer expects it (P-19.2).
+        let is_overdue = self.sent_at(id).is_some_and(|sent| sent + CACHE_TIME <= at);
+
+        let has_reported_gap = receiver.gaps.contains(&id.author);
+        is_before_start || is_overtaken || ((is_misdated || is_overdue) && has_reported_gap)
     }
 
     /// Returns `true` if `bot` may have evicted the post `id`, which it handled at `at`, from its
