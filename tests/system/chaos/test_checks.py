@@ -172,6 +172,10 @@ def leaves_without_post(time):
 OLD_VALUE = state({"k": value(1)})
 REPLICATED = added(event("changed", 4, key="k", value=value(2)))
 DELETED = added(request("delete", 10, key="k", result=True))
+# The put of `b` is binding because `a` has it, but its deletion is not.
+OWN_PUT_DELETED = (
+    OLD_VALUE | restored("b") | REPLICATED | added(request("delete", 10, "b", key="k", result=True))
+)
 MISSING_AT_START = (
     added(request("put", 50, key="new", value=value(50)), event("snapshot", 71, scanned={}))
     | exited("a", 69, -9)
@@ -226,6 +230,7 @@ PLANTED = [
     ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED),
     ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED | exited("a", 15, 0)),
     ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED | exited("a", 45, -9)),
+    ("last_write_wins", OWN_PUT_DELETED),
     ("last_write_wins", OLD_VALUE | clock(HOUR, 0, 2)),
     ("confirmed_put_survives", state({"k": None})),
     ("confirmed_put_survives", state({"lasting": None}) | clock(60 * DAY, 50, 70)),
@@ -410,6 +415,9 @@ ALLOWED = {
     "slightly fast clock wins": OLD_VALUE | clock(30, 0, 2),
     "write is dated anew after a fast clock": OLD_VALUE | clock(HOUR, 0, 10),
     "late write outlasts a dropped deletion": DELETED,
+    "late write outlasts a put whose author has dropped its deletion": (
+        OWN_PUT_DELETED | changed("flood", bot="b")
+    ),
     "value looks expired to a fast clock": (
         added(request("get", 60, key="lasting")) | clock(60 * DAY, 50, 70)
     ),

@@ -154,7 +154,11 @@ def final_values(history: History) -> Violations:
         elif value not in [write.get("value") for write in writes]:
             yield "reads_return_written_values", evidence
         elif last and last["kind"] == "put":
-            yield "last_write_wins", evidence
+            # A deletion by a former member is not binding, but has replaced that member's own put.
+            own = filter(is_effective, of(last["bot"], writes))
+            deletions = [w for w in own if w["kind"] == "delete" and w["time"] > last["end"]]
+            if not any(may_be_dropped(history, deletion, value) for deletion in deletions):
+                yield "last_write_wins", evidence
         elif last and not may_be_dropped(history, last, value):
             yield "deleted_stays_deleted", evidence
 
