@@ -56,8 +56,9 @@ pub enum UsageError {
     /// release that wrote them, or a later one.
     #[error("the stored state has format {0}, which this version of interbot cannot read")]
     StorageFormat(u8),
-    /// The essential storage item with this key is damaged or missing. Restore a backup, or start
-    /// without items.
+    /// The essential storage item with this key is damaged or missing. Replace all stored items
+    /// with a backup, or delete them. In either case, add the
+    /// [marks of a restore](crate::StorageItem::restore_marks).
     #[error("storage item `{0}` is damaged or missing")]
     StorageCorrupted(String),
 }

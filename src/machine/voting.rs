@@ -120,8 +120,11 @@ redacted_debug!(Voting: id());
 impl Voting {
     /// Starts a bot in the community of `genesis`. It need not be a member.
     ///
-    /// `items` are the storage items that earlier runs have persisted. If they come from a backup,
-    /// add [`StorageItem::restore_marks`]. Actions are queued at once, so [poll](Self::poll) the bot.
+    /// `items` are the storage items that earlier runs have persisted. If they come from a backup
+    /// or are lost, add [`StorageItem::restore_marks`]. Otherwise a bot that once was the only
+    /// voter, such as the founder, can fork the ledger. With them it is [paused](Self::is_paused).
+    ///
+    /// Actions are queued at once, so [poll](Self::poll) the bot.
     ///
     /// # Errors
     ///
@@ -224,8 +227,8 @@ impl Voting {
         self.submit(now, |machine, now| machine.leave(now, departure))
     }
 
-    /// Lets a sole voter that was restored from a backup decide again, although it has not heard
-    /// from every other member. The community forks if one of them has a later block.
+    /// Lets a [paused](Self::is_paused) sole voter decide again, although it has not heard from
+    /// every other member. The community forks if one of them has a later block.
     ///
     /// # Errors
     ///
@@ -239,9 +242,12 @@ impl Voting {
         Ok(())
     }
 
-    /// Returns `true` if this bot is a sole voter that was restored from a backup, and decides
-    /// nothing until it has heard from every other member. A sole member waits for
-    /// [`resume`](Self::resume). Commands are accepted meanwhile, but wait too, so tell the owner.
+    /// Returns `true` if this bot is a [restored](StorageItem::restore_marks) sole voter, which
+    /// decides nothing until it has heard from every other member.
+    ///
+    /// If its ledger lists no other member, it waits until one that has joined later links with
+    /// it. A bot that really is alone needs [`resume`](Self::resume). Commands are accepted
+    /// meanwhile, but wait too, so tell the owner.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.0.machine.is_paused()

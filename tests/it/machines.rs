@@ -719,19 +719,22 @@ fn voting_reports_foreign_and_damaged_items() {
 
 #[test]
 fn restored_sole_voter_is_paused_until_it_resumes() {
-    let mut bot = with_sole_founder(1);
-    assert!(!bot.is_paused());
-    let mut backup = writes(&drain(|| bot.poll()));
-    backup.extend(StorageItem::restore_marks(&id(1)));
-    let genesis = bot.ledger().genesis().clone();
-    let restored = Voting::open(Arc::new(RustCrypto), &identity(1), genesis, NOW, backup);
-    let mut bot = restored.expect("the backup is intact");
+    let mut original = with_sole_founder(1);
+    assert!(!original.is_paused());
+    let backup = writes(&drain(|| original.poll()));
 
-    decide(&mut bot, 0, admission_of_bob());
-    assert!(bot.is_paused() && !bot.may_share_with(&id(2)));
-    assert_eq!(bot.resume(at(60)), Ok(()));
-    tick(&mut bot, at(60));
-    assert!(!bot.is_paused() && bot.may_share_with(&id(2)));
+    for mut items in [backup, Vec::new()] {
+        items.extend(StorageItem::restore_marks(&id(1)));
+        let genesis = original.ledger().genesis().clone();
+        let restored = Voting::open(Arc::new(RustCrypto), &identity(1), genesis, NOW, items);
+        let mut bot = restored.expect("the items are intact");
+
+        decide(&mut bot, 0, admission_of_bob());
+        assert!(bot.is_paused() && !bot.may_share_with(&id(2)));
+        assert_eq!(bot.resume(at(60)), Ok(()));
+        tick(&mut bot, at(60));
+        assert!(!bot.is_paused() && bot.may_share_with(&id(2)));
+    }
 }
 
 #[test]

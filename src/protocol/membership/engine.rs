@@ -177,8 +177,19 @@ impl Engine {
         }
     }
 
-    /// Starts with a trusted `ledger` on a bot that had none, and persists it.
-    pub(super) fn create(now: Now, key: LocalKey, ledger: Ledger, out: &mut ActionQueue) -> Self {
+    /// Starts with a trusted `ledger` on a bot that has none, and persists it. `is_restored` says
+    /// that the bot has lost its state, and may have signed later blocks (M-33).
+    pub(super) fn create(
+        now: Now,
+        key: LocalKey,
+        ledger: Ledger,
+        is_restored: bool,
+        out: &mut ActionQueue,
+    ) -> Self {
+        if is_restored {
+            out.persist(LEDGER_RESTORED_KEY, &true);
+        }
+
         let anchor = ledger.tip();
         write_ledger(&ledger, 0, out);
         // The genesis is written last. The other items are ignored without it, so a crash cannot
@@ -186,6 +197,7 @@ impl Engine {
         out.persist(store::GENESIS_KEY, ledger.genesis());
 
         let mut engine = Self::with_ledger(key, ledger, anchor);
+        engine.is_restored = is_restored;
         engine.begin_height(now, out);
         engine
     }
@@ -194,13 +206,7 @@ impl Engine {
     /// bot has lost its state, and may have signed blocks that this member lacks.
     pub(super) fn join(now: Now, key: LocalKey, ledger: Ledger, out: &mut ActionQueue) -> Self {
         let is_restored = ledger.state().member(&key.id).is_some();
-        if is_restored {
-            out.persist(LEDGER_RESTORED_KEY, &true);
-        }
-        Self {
-            is_restored,
-            ..Self::create(now, key, ledger, out)
-        }
+        Self::create(now, key, ledger, is_restored, out)
     }
 
     /// Continues from the `stored` state of the community that starts with `genesis`.

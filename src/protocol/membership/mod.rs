@@ -259,6 +259,7 @@ impl Membership {
         let mut stored = StoredMembership::decode(&id, items)?;
         let corrupted_keys = core::mem::take(&mut stored.corrupted_keys);
         let mut application = stored.application.take();
+        let is_restored = stored.is_restored;
 
         let stored_communities = [
             stored.genesis.as_ref().map(Genesis::community),
@@ -304,6 +305,7 @@ impl Membership {
                     now,
                     key.clone(),
                     Ledger::new(*genesis),
+                    is_restored,
                     &mut out,
                 ));
             }

@@ -36,6 +36,33 @@ fn create_with_stored_community_resumes_it() {
 }
 
 #[test]
+fn founder_that_has_lost_its_state_decides_nothing_until_a_member_returns_or_it_resumes() {
+    for (mut hosts, members) in [(Hosts::founder(), 1), (Hosts::pair(), 2)] {
+        let ledger = hosts.net.node(at(ANN)).ledger().expect("Ann has a ledger");
+        let genesis = Box::new(ledger.genesis().clone());
+        hosts.crash(BOB);
+        hosts.net.replace_disk(at(ANN), true);
+        for mark in interbot::StorageItem::restore_marks(&id(ANN)) {
+            hosts.net.overwrite_item(at(ANN), mark);
+        }
+
+        hosts.start(ANN, Start::Genesis(genesis));
+        hosts.run(60 * SECOND);
+        let refusal = hosts.error(ANN, super::invite_voter());
+        assert_eq!(refusal.kind, ErrorKind::NoQuorum);
+
+        if members == 1 {
+            hosts.ok(ANN, api::Resume::new());
+        } else {
+            hosts.start(BOB, Start::Resume);
+        }
+        hosts.run(60 * SECOND);
+        assert_eq!(hosts.ok(ANN, api::GetStatus::new()).members, members);
+        hosts.ok(ANN, super::invite_voter());
+    }
+}
+
+#[test]
 fn start_in_another_community_is_refused() {
     let mut hosts = Hosts::founder();
     let invitation = hosts.ok(ANN, super::invite_voter());
