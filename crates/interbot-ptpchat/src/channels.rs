@@ -272,8 +272,8 @@ impl Ptpchat {
     /// Sends a text to each reachable member of a channel.
     ///
     /// Returns the recipient and the message id of each copy sent, which later
-    /// [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`] events refer to. Recipients are
-    /// skipped if the send queue is full.
+    /// [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`] events refer to. The list is empty,
+    /// and nothing is sent, if no member is reachable or the send queue has no room for all copies.
     ///
     /// # Errors
     ///
@@ -336,6 +336,7 @@ impl Ptpchat {
             json!({"timestamp": time, "message": to_base64(&text), "attachment": attachments}),
         );
 
+        let queued_before = self.in_flight.len();
         let mut copies = Vec::new();
         for node in channel.reachable_members(&self.local) {
             let mut data = data.clone();
@@ -343,10 +344,16 @@ impl Ptpchat {
                 "recipient".into(),
                 json!([{"node_id": self.config.transport.format_node_id(&node)}]),
             );
-            if let Some(id) = self.send_signed("MESSAGE", Some(node.clone()), data) {
-                self.mark_seen((self.local.id, id, None));
-                copies.push((node, id));
-            }
+            let Some(id) = self.send_signed("MESSAGE", Some(node.clone()), data) else {
+                // Nothing would report the missing copies, so take back the others (PT-17).
+                self.in_flight.truncate(queued_before);
+                return Ok(Vec::new());
+            };
+            copies.push((node, id));
+        }
+
+        for (_, id) in &copies {
+            self.mark_seen((self.local.id, *id, None));
         }
         self.run_timers();
         Ok(copies)

@@ -37,6 +37,28 @@ fn concurrent_channel_joins_converge_to_one_member_list() {
     }
 }
 
+#[test]
+fn text_is_queued_for_all_members_or_for_none() {
+    let mut net = ChatNetwork::line(4, ChatTransport::Udp, 1, 0);
+    for index in 0..4 {
+        net.with_node(index, |node, now| node.join(now, "tea", false))
+            .unwrap();
+    }
+    net.run(10_000);
+
+    // These leave one of the queue's 1,024 places free.
+    for _ in 0..1_024 / 3 {
+        let copies = net.with_node(0, |node, now| node.send_text(now, "tea", "line"));
+        assert_eq!(copies.unwrap().len(), 3);
+    }
+
+    let transmitted = net.sent.len();
+    let copies = net.with_node(0, |node, now| node.send_text(now, "tea", "refused"));
+    assert_eq!(copies, Ok(Vec::new()));
+    net.with_node(0, |node, now| node.handle_timeout(now));
+    assert_eq!(net.sent.len(), transmitted);
+}
+
 /// Returns the last ciphertext that `from` sent to `to`, and its associated data.
 fn last_ciphertext(net: &ChatNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
     let [from_node, to] = [from, to].map(|index| net.nodes[index].local_node().clone());
