@@ -36,9 +36,9 @@ const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many times a message is sent to one next hop without acknowledgement before another route is
 /// tried. The attempts take 3.5 s in total.
 const ATTEMPTS_PER_ROUTE: u32 = 3;
-/// How long a forwarded message is sure to keep its place in a full queue: the attempts on one
-/// route.
-const STUCK_AFTER: Duration = Duration::from_millis(3_500);
+/// How long a forwarded message is sure to keep its place in a full queue. This bridges a short
+/// stall, and leaves the neighbour half of its 32 s to repeat a message that was refused meanwhile.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// How often a message without a route is retried.
 const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -142,36 +142,39 @@ fn member_that_has_not_admitted_the_writer_blocks_no_relayed_text_for_another() 
             net.with_node(ANN, |ann, now| ann.send_text(now, "tea", "line"))
                 .unwrap();
         }
-        net.run(15_000);
+        net.run(30_000);
         assert_eq!(net.received_texts(BOB).len(), 40, "{transport:?}");
     }
 }
 
 #[test]
 fn relay_keeps_a_full_queue_of_texts_during_an_outage_of_their_recipient() {
-    const RELAY: usize = 2;
-    let mut net = ChatNetwork::new(3, ChatTransport::Udp, 1, 0);
-    for index in [ANN, BOB] {
-        net.with_node(index, |node, now| node.dial(now, address(RELAY)));
-        join(&mut net, index);
-    }
-    net.run_and_admit(10_000);
+    const RELAY: usize = 3;
+    // Without texts for a third member, Bob's keep their places even beyond 15 s.
+    for (members, outage_ms) in [(3, 6_000), (2, 18_000)] {
+        let mut net = ChatNetwork::new(4, ChatTransport::Udp, 1, 0);
+        for index in 0..members {
+            net.with_node(index, |node, now| node.dial(now, address(RELAY)));
+            join(&mut net, index);
+        }
+        net.run_and_admit(10_000);
 
-    net.blocked.insert((RELAY, BOB));
-    for _ in 0..40 {
-        net.with_node(ANN, |ann, now| ann.send_text(now, "tea", "line"))
+        net.blocked.insert((RELAY, BOB));
+        for _ in 0..60 {
+            net.with_node(ANN, |ann, now| ann.send_text(now, "tea", "line"))
+                .unwrap();
+        }
+        net.run(outage_ms - 2_000);
+
+        // A flooded message displaces no text either.
+        net.with_node(ANN, |ann, now| ann.join(now, "coffee", false))
             .unwrap();
+        net.run(2_000);
+
+        net.blocked.clear();
+        net.run(15_000);
+        assert_eq!(net.received_texts(BOB).len(), 60, "{members} members");
     }
-    net.run(4_000);
-
-    // A flooded message displaces no text either.
-    net.with_node(ANN, |ann, now| ann.join(now, "coffee", false))
-        .unwrap();
-    net.run(2_000);
-
-    net.blocked.clear();
-    net.run(15_000);
-    assert_eq!(net.received_texts(BOB).len(), 40);
 }
 
 #[test]

@@ -590,6 +590,8 @@ fn stuck_nack_makes_room_for_another_message() {
     let invented = "22222222-2222-4222-8222-222222222222";
     let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x"});
     let mut is_acked = |ms, from, id| {
+        // Without this, the neighbour would time out.
+        node.handle_datagram(at(ms), address(1), &write("HELLO", PEER, 0, Value::Null));
         let datagram = write("MESSAGE", from, id, text.clone());
         node.handle_datagram(at(ms), address(1), &datagram);
         !sent_data(&mut node, "ACK").is_empty()
@@ -597,8 +599,9 @@ fn stuck_nack_makes_room_for_another_message() {
 
     // Neither these texts nor their NACKs have a route.
     assert!((1..=32).all(|id| is_acked(0, invented, id)));
-    assert!(!is_acked(3_500, PEER, 33));
-    assert!(is_acked(4_000, PEER, 33));
+    assert!(!is_acked(14_000, PEER, 33));
+    assert!(!is_acked(15_000, PEER, 33));
+    assert!(is_acked(15_500, PEER, 33));
 }
 
 #[test]
