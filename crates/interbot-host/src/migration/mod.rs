@@ -559,6 +559,15 @@ async fn leave(bot: &Bot) {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
+        // A bot that has just left learns of that from a block, which only the last member can
+        // still supply. Their link closes once that is done (M-48).
+        while let Ok(status) = bot.status().await
+            && is_sole_member(&status)
+            && status.links > 0
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         Ok::<_, Error>(())
     };
     let _ = bot.timeout(LEAVE_TIMEOUT, left).await;

@@ -8,6 +8,8 @@ use interbot::prelude::*;
 use interbot_host::{
     Backup, DataDir, Migration, MigrationOutcome, MigrationReport, wait_for_admission,
 };
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::*;
 
@@ -19,6 +21,16 @@ async fn migrate(dirs: &Dirs, name: &str, bot: &Bot, invitation: &str) -> Migrat
         .await
         .unwrap()
         .unwrap()
+}
+
+/// Starts a move of `bot`, and waits until `inviter` has admitted it as a learner.
+async fn apply(dirs: &Dirs, name: &str, bot: &Bot, inviter: &Bot) -> Migration {
+    let invitation = invite_learner(inviter).await;
+    let migration = Migration::start(dirs.path(name), bot, &invitation, identity)
+        .await
+        .unwrap();
+    soon(migration.admitted(|_| {})).await.unwrap();
+    migration
 }
 
 async fn wait_for_members(bot: &Bot, count: u64) {
@@ -218,16 +230,8 @@ async fn last_bot_takes_the_data_along_although_the_applications_overlap() {
         ann.counter("karma").add("rust", 3).await.unwrap();
         assert_karma(&bob, 3).await;
 
-        let apply = async |name, bot| {
-            let invitation = invite_learner(&friend).await;
-            let migration = Migration::start(dirs.path(name), bot, &invitation, identity)
-                .await
-                .unwrap();
-            soon(migration.admitted(|_| {})).await.unwrap();
-            migration
-        };
-        let first = Box::pin(apply("ann", &ann).await.finish());
-        let second = Box::pin(apply("bob", &bob).await.finish());
+        let first = Box::pin(apply(&dirs, "ann", &ann, &friend).await.finish());
+        let second = Box::pin(apply(&dirs, "bob", &bob, &friend).await.finish());
         let reports = if is_simultaneous {
             tokio::join!(soon(first), soon(second))
         } else {
@@ -240,6 +244,48 @@ async fn last_bot_takes_the_data_along_although_the_applications_overlap() {
     }
 }
 
+/// Forwards the connections of `listener` to `target`, and delays what their clients send.
+async fn forward_slowly(listener: TcpListener, target: std::net::SocketAddr) {
+    while let Ok((client, _)) = listener.accept().await
+        && let Ok(server) = TcpStream::connect(target).await
+    {
+        let (mut from_client, mut to_client) = client.into_split();
+        let (mut from_server, mut to_server) = server.into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+        tokio::spawn(async move {
+            let mut buffer = vec![0; 65_536];
+            while let Ok(len @ 1..) = from_client.read(&mut buffer).await {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                let _ = to_server.write_all(&buffer[..len]).await;
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn last_bot_moves_only_when_the_other_has_learnt_of_its_own_departure() {
+    let dirs = Dirs::new();
+    let listener = std::net::TcpListener::bind(LOOPBACK).unwrap();
+    let proxy = TcpListener::bind(LOOPBACK).await.unwrap();
+    let advertised = proxy.local_addr().unwrap().to_string();
+    tokio::spawn(forward_slowly(proxy, listener.local_addr().unwrap()));
+    let builder = dirs.client("ann").listener(listener).advertise(advertised);
+    let ann = start(builder.create()).await;
+    let bob = join(dirs.client("bob"), &ann).await;
+    eventually(async || (ann.health().await.unwrap().thresholds.voters == 2).then_some(())).await;
+
+    let friend = dirs.create("friend").await;
+    let first = apply(&dirs, "bob", &bob, &friend).await;
+    let last = apply(&dirs, "ann", &ann, &friend).await;
+
+    // Ann commits Bob's departure alone, so he has to fetch that block.
+    bob.resign().await.unwrap();
+    let first = tokio::spawn(first.finish());
+    wait_for_members(&ann, 1).await;
+    soon(Box::pin(last.finish())).await.unwrap();
+    assert!(!soon(first).await.unwrap().unwrap().is_still_member);
+}
+
 #[tokio::test]
 async fn bot_leaves_only_when_its_neighbour_has_its_writes() {
     for is_returning in [false, true] {
@@ -248,11 +294,7 @@ async fn bot_leaves_only_when_its_neighbour_has_its_writes() {
         let voters = async || ann.health().await.unwrap().thresholds.voters;
         eventually(async || (voters().await == 2).then_some(())).await;
         let friend = dirs.create("friend").await;
-        let invitation = invite_learner(&friend).await;
-        let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
-            .await
-            .unwrap();
-        soon(migration.admitted(|_| {})).await.unwrap();
+        let migration = apply(&dirs, "ann", &ann, &friend).await;
         if is_returning {
             bob.stop().await.unwrap();
         }
@@ -304,11 +346,7 @@ async fn bot_whose_resignation_is_pending_still_leaves_when_it_moves() {
     let dirs = Dirs::new();
     let [ann, bob] = dirs.pair().await;
     let friend = dirs.create("friend").await;
-    let invitation = invite_learner(&friend).await;
-    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
-        .await
-        .unwrap();
-    migration.admitted(|_| {}).await.unwrap();
+    let migration = apply(&dirs, "ann", &ann, &friend).await;
 
     ann.resign().detach();
     assert!(!migration.finish().await.unwrap().is_still_member);
