@@ -8,10 +8,13 @@ use super::{Branch, JoinProgress, MemberStatus, OtherBranch};
 use crate::identity::BotId;
 
 request_types! {
-    /// Waits until this bot is a member and has the community's data.
+    /// Waits until this bot is a member and has its neighbours' data.
     ///
     /// A member is ready once other members have confirmed its data. If synchronising makes no
     /// progress for 10 seconds, or takes 10 minutes, it is ready with the data that it has.
+    ///
+    /// A neighbour may be catching up itself, and writes may still be on their way, so a ready bot
+    /// can lack data that another member has.
     ///
     /// The request fails if the bot's application fails. If it times out, the error says what is
     /// missing.

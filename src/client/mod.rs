@@ -179,11 +179,14 @@ impl Bot {
         self.open(request.into(), Ok, |_, event| Some(Ok(event)))
     }
 
-    /// Waits until this bot is a member and has the community's data.
+    /// Waits until this bot is a member and has its neighbours' data.
     ///
     /// A new bot waits for the members' vote, which can take days. If synchronising then makes no
     /// progress for 10 s, for example because all other members are offline, or takes 10 minutes,
     /// a member is ready with the data that it has.
+    ///
+    /// A neighbour may be catching up itself, and writes may still be on their way, so a ready bot
+    /// can lack data that another member has.
     ///
     /// # Errors
     ///

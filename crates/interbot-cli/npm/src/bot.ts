@@ -70,7 +70,7 @@ export class Bot {
     if (failure) throw failure;
   }
 
-  /** Waits until this bot is a member and has the community's data. */
+  /** Waits until this bot is a member and has its neighbours' data. */
   async ready({ timeoutMs }: { timeoutMs?: number } = {}): Promise<void> {
     await this.api.ready({ timeout_ms: timeoutMs });
   }

@@ -175,7 +175,7 @@ class Bot:
         await self._client.wait_closed()
 
     async def ready(self, timeout: Duration | None = None) -> None:
-        """Waits until this bot is a member and has the community's data."""
+        """Waits until this bot is a member and has its neighbours' data."""
         await self.api.ready(timeout_ms=optional_millis(timeout))
 
     def events(self) -> Subscription[types.Event]:

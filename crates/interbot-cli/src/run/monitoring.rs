@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | `/metrics` | the metrics in Prometheus' text format | 503 |
 //! | `/healthz` | the bot responds to requests | 503; restart it |
-//! | `/readyz` | the bot is a member and has the community's data | 503 |
+//! | `/readyz` | the bot is a member and has its neighbours' data | 503 |
 
 use std::time::Duration;
 

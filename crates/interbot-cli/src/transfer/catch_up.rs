@@ -15,7 +15,7 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(super) struct CatchUpArgs {
-    /// How long to wait for the bot to catch up with the other members
+    /// How long to wait for the bot to catch up with its neighbours
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
     timeout: Duration,
     /// Import even if the bot has not caught up. Undated rows then replace the other members'
@@ -27,7 +27,7 @@ pub(super) struct CatchUpArgs {
 /// What the bot must know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requirement {
-    /// The data of the members that it can reach, which an undated value would overwrite.
+    /// The data of its neighbours, which an undated value would overwrite.
     Synchronised,
     /// The data of all members, because imported counters add to theirs.
     AllMembers,

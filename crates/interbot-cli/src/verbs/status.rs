@@ -21,7 +21,11 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum StatusVerb {
     /// Show the state of the bot and its community
     Status,
-    /// Wait until the bot runs, is a member and has the community's data
+    /// Wait until the bot runs, is a member and has its neighbours' data
+    ///
+    /// Its neighbours are the members that it has links with. They may be catching up themselves,
+    /// and writes may still be on their way, so a ready bot can lack data. It is also ready if
+    /// synchronising makes no progress for 10 seconds, or takes 10 minutes.
     Ready {
         /// Fail after this time, such as 30s [default: no limit]
         #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
