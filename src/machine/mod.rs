@@ -16,6 +16,9 @@
 //! | [`HeadGossip`](crate::heads::HeadGossip), [`Voting`](crate::membership::Voting) | [`GossipInput`] | [`GossipAction`] |
 //! | [`SyncInitiator`](crate::merkle::SyncInitiator), which has no timers | a response | [`SyncAction`](crate::merkle::SyncAction) |
 //!
+//! The monotonic clock must not go back. If it does, `Node`, `HeadGossip` and `Voting` keep the
+//! latest time that they have seen, so one reading that is 300 s ahead stops their timers for 300 s.
+//!
 //! # Errors
 //!
 //! - A host's mistake, such as a command in the wrong state, returns an error and changes nothing.

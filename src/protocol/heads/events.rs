@@ -41,6 +41,9 @@ pub enum HeadAction {
 #[non_exhaustive]
 pub enum HeadEvent {
     /// A new HEAD shows that a member has come online, has restarted or has stopped.
+    ///
+    /// A member that crashes or loses its links causes no event. To notice that, poll
+    /// [`is_online`](crate::heads::HeadGossip::is_online).
     PresenceChanged {
         /// The author of the HEAD.
         member: BotId,

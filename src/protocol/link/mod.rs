@@ -131,6 +131,9 @@ struct OpenState {
 /// The peer can close the link at any time, even while earlier actions wait to be polled. Every
 /// command therefore succeeds on a closed link, and does nothing. No peer can make a correct call
 /// fail.
+///
+/// Pass `Timeout` within a second of each deadline. The link takes a later one for a suspension of
+/// its host, and gives a silent peer one more chance (rule L-49).
 pub struct Link {
     reader: FrameReader,
     out: BytesMut,
@@ -539,6 +542,9 @@ impl Link {
     ///
     /// A host that applies backpressure can suspend them while it is not reading the stream, or
     /// while outgoing messages are queued. Other hosts need not call this.
+    ///
+    /// A paused link never times out, and a dead peer never drains a queue, so such a host needs a
+    /// write timeout of its own.
     ///
     /// # Errors
     ///
