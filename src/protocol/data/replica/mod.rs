@@ -237,7 +237,7 @@ impl Replica {
         self.send_status(link);
 
         // The new neighbour has missed the query for which this bot is collecting reports.
-        if self.round.is_querying()
+        if self.round.is_collecting_reports()
             && let Some(query) = self.queries.own_query()
         {
             self.queues.send(link, DataMessage::RootQuery(query));
@@ -250,10 +250,9 @@ impl Replica {
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
         let session = self.session.take_if(|session| session.link() == link);
-        let is_postponed =
-            |peer| self.round.has_postponed(&peer) && !self.round.has_synced_with(&peer);
-        if session.is_some() || self.neighbours.id(link).is_some_and(is_postponed) {
-            self.round.wait_for_reconnection(self.now.instant);
+        if let Some(peer) = self.neighbours.id(link) {
+            self.round
+                .on_link_down(self.now.instant, &peer, session.is_some());
         }
 
         self.peers.remove(&link);

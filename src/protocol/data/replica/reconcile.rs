@@ -15,7 +15,7 @@ use super::queries::QueryVerdict;
 use super::query_routing::{NextHop, is_sampled};
 use super::receive::EntryOrigin;
 use super::root_query::{RootQuery, RootReport, RootSummary};
-use super::round::{RoundTally, SyncRoundStep};
+use super::round::{RoundTally, SessionEnd, SyncRoundStep};
 use super::session::SyncSession;
 use super::watermark::max_as_of;
 use super::{DataEvent, DataMessageError, MergeReport, Replica, SyncState};
@@ -233,15 +233,9 @@ impl Replica {
             return;
         }
 
-        // The members that confirmed the local root may lack this neighbour's entries too.
         if is_first && summary.entries > self.entry_count() {
-            self.round.mark_unsynchronised(now, &mut self.random);
-
-            // An outcome from an earlier link is outdated. It is discarded only once in a round, so
-            // that a neighbour cannot prolong the round by reconnecting.
-            if self.round.has_synced_with(&sender) && !self.round.has_postponed(&sender) {
-                self.round.postpone(sender);
-            }
+            self.round
+                .on_link_with_more_entries(now, sender, &mut self.random);
         }
 
         // The neighbour is behind if it says so, or if its as-of date precedes entries that should
@@ -350,7 +344,7 @@ impl Replica {
         // These neighbours hold future entries that this bot has refused. A session with them is
         // bound to diverge, so record that outcome without running one.
         for peer in self.neighbours.ahead() {
-            if !self.round.has_synced_with(&peer) {
+            if !self.round.has_outcome(&peer) {
                 self.round.set_outcome(peer, SyncOutcome::Diverged);
             }
         }
@@ -420,18 +414,18 @@ impl Replica {
         }
     }
 
-    /// Returns a neighbour whose root differs, and that has not been tried in this round.
+    /// Returns a neighbour whose root differs, and that has no outcome in this round.
     ///
     /// Entries written before a link opened are not pushed, so only a session can deliver them.
     fn mismatching_neighbour(&mut self) -> Option<LinkId> {
         let mut candidates = self
             .neighbours
             .candidates(self.now.instant, self.entry_count());
-        candidates.sort_by_key(|peer| self.round.has_postponed(&peer.id));
+        candidates.sort_by_key(|peer| self.round.was_ever_postponed(&peer.id));
         candidates
             .into_iter()
             .find(|peer| {
-                !self.round.has_synced_with(&peer.id) && !self.matches_local_root(&peer.summary)
+                !self.round.has_outcome(&peer.id) && !self.matches_local_root(&peer.summary)
             })
             .map(|peer| peer.link)
     }
@@ -497,7 +491,7 @@ impl Replica {
 
             if let Some(outcome) = session.outcome() {
                 if !awaits_blobs {
-                    self.finish_session(outcome);
+                    self.finish_session(SessionEnd::Finished(outcome));
                 }
                 return;
             }
@@ -514,7 +508,7 @@ impl Replica {
             if let Err(error) = self.apply_response(link, &response) {
                 debug!(?link, %error, "rejecting invalid sync response");
                 self.blame(link, Err(error));
-                self.finish_session(SyncOutcome::Aborted);
+                self.finish_session(SessionEnd::Finished(SyncOutcome::Aborted));
             }
         }
     }
@@ -561,46 +555,41 @@ impl Replica {
     }
 
     /// Aborts the session if it has run out of time (D-14).
-    ///
-    /// A neighbour's first session in a round has a shorter limit while others have had no turn,
-    /// because they may be faster. Its second one has the full time.
     fn expire_session(&mut self) {
         let Some(session) = &self.session else {
             return;
         };
         let now = self.now.instant;
-        let peer = session.peer();
-        let is_waiting = |(_, id)| {
-            id != peer && !self.round.has_synced_with(&id) && !self.round.has_postponed(&id)
-        };
-        let is_contended =
-            !self.round.has_postponed(&peer) && self.neighbours.replicas().any(is_waiting);
-
-        if session.is_expired(now, false) {
-            // A neighbour that has delivered entries probably has more. It need not even have been
-            // silent, because this bot may have been suspended.
-            let is_resumable = session.accepted() > 0 && self.round.may_resume_download(now);
-            self.finish_session(SyncOutcome::Aborted);
-            if is_resumable {
-                self.round.postpone(peer);
-            }
-        } else if session.is_expired(now, is_contended) {
-            self.finish_session(SyncOutcome::Aborted);
-            self.round.postpone(peer);
+        let neighbours = self.neighbours.replicas().map(|(_, id)| id);
+        let is_contended = self.round.is_contended(session.peer(), neighbours);
+        if !session.is_expired(now, is_contended) {
+            return;
         }
+
+        let could_go_on_alone = !session.is_expired(now, false);
+        let end = if could_go_on_alone {
+            SessionEnd::CutShort
+        } else if session.accepted() > 0 {
+            SessionEnd::Stalled
+        } else {
+            SessionEnd::Finished(SyncOutcome::Aborted)
+        };
+        self.finish_session(end);
     }
 
     /// Ends the session, records its outcome for the round and for the scheduling of later
     /// sessions, and tells the responder the resulting root.
-    fn finish_session(&mut self, outcome: SyncOutcome) {
+    fn finish_session(&mut self, end: SessionEnd) {
         let Some(session) = self.session.take() else {
             return;
         };
         let link = session.link();
         let accepted = session.accepted();
+        let outcome = end.outcome();
         debug!(?link, ?outcome, accepted, "sync session ended");
 
-        self.round.set_outcome(session.peer(), outcome);
+        self.round
+            .on_session_ended(self.now.instant, session.peer(), end);
         self.neighbours
             .on_session_ended(self.now.instant, link, outcome, accepted);
 

@@ -2,10 +2,40 @@
 //! it lacks.
 //!
 //! A round queries all members for their roots, runs sync sessions with neighbours, and queries
-//! again to confirm the result. A neighbour that reports a different root but delivers no entries
-//! in a session is not counted against the local root.
+//! again to confirm the result. This module has its state. `reconcile` sends the queries and runs
+//! the sessions.
+//!
+//! The round is in one [`Phase`]:
+//!
+//! | from                 | on                                           | to                  |
+//! | -------------------- | -------------------------------------------- | ------------------- |
+//! | `Idle`               | the timer, if queries are rate-limited       | `QueryScheduled`    |
+//! | `Idle`               | the timer: the first query is sent           | `AwaitingReports`   |
+//! | `QueryScheduled`     | the timer: a query is sent                   | `AwaitingReports`   |
+//! | `Awaiting*`          | the timer, or a report that decides          | `Syncing`           |
+//! | `Syncing`            | a neighbour is still fetching from this bot  | `AwaitingNeighbour` |
+//! | `Syncing`            | the second query is needed                   | `QueryScheduled`    |
+//! | `Syncing`            | the root is confirmed, or all has been tried | `Idle`              |
+//! | `Syncing, Awaiting*` | the link of an unfinished download closes    | `AwaitingLink`      |
+//! | `QueryScheduled`     | the same, which only delays the query        | `QueryScheduled`    |
+//! | any                  | the last neighbour is gone                   | `Idle`              |
+//!
+//! Each neighbour has a [`NeighbourState`], which is `Untried` when a round begins. `CutShort`,
+//! `Stalled` and `Reconnected` are *postponed*: the round still has to return to that neighbour.
+//!
+//! | from                 | on                                           | to                  |
+//! | -------------------- | -------------------------------------------- | ------------------- |
+//! | `Untried, Tried`     | an outcome                                   | `Tried`             |
+//! | `Untried, Tried`     | its session is slow while others are untried | `CutShort`          |
+//! | any                  | its session times out after some entries     | `Stalled`           |
+//! | `Tried`              | it announces more entries on a new link      | `Reconnected`       |
+//! | postponed, `Retried` | an outcome                                   | `Retried`           |
+//!
+//! An *outcome* comes from a session, from a matching STATUS, or from future entries that make a
+//! session pointless. `Stalled` and `AwaitingLink` are entered only in the first ten minutes of a
+//! round. Between rounds, outcomes are still recorded, and a postponed neighbour counts as untried.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -67,9 +97,85 @@ enum Phase {
     /// A round is in progress, and its next query is sent at `until`.
     QueryScheduled { until: Instant },
     /// The bot waits for reports until `until`.
-    Querying { until: Instant },
+    AwaitingReports { until: Instant },
+    /// A neighbour is fetching entries from this bot, and cannot match before it has finished. The
+    /// bot checks again at `until`.
+    AwaitingNeighbour { until: Instant },
+    /// The link of an unfinished download has closed. The bot gives it until `until` to reopen.
+    AwaitingLink { until: Instant },
     /// The bot is running sync sessions with its neighbours to exchange differing entries.
     Syncing,
+}
+
+/// How far a round has come with one neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NeighbourState {
+    Untried,
+    /// It has an outcome, and has not been postponed.
+    Tried(SyncOutcome),
+    /// Its session has made way for other neighbours. It may be honest and have a slow line.
+    CutShort,
+    /// Its session has timed out after delivering entries, so it probably has more. It need not
+    /// even have been silent, because this bot may have been suspended.
+    Stalled,
+    /// It has returned with more entries than this bot has, so its outcome is outdated.
+    Reconnected,
+    /// It has an outcome after being postponed. Only a stall postpones it again, so that it cannot
+    /// prolong the round by reconnecting.
+    Retried(SyncOutcome),
+}
+
+impl NeighbourState {
+    const fn outcome(self) -> Option<SyncOutcome> {
+        match self {
+            Self::Tried(outcome) | Self::Retried(outcome) => Some(outcome),
+            Self::Untried | Self::CutShort | Self::Stalled | Self::Reconnected => None,
+        }
+    }
+
+    const fn is_postponed(self) -> bool {
+        matches!(self, Self::CutShort | Self::Stalled | Self::Reconnected)
+    }
+}
+
+/// Why a sync session has ended on a link that is still open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SessionEnd {
+    Finished(SyncOutcome),
+    /// It has exceeded the shorter limit that applies while other neighbours are untried.
+    CutShort,
+    /// It has timed out after delivering entries.
+    Stalled,
+}
+
+impl SessionEnd {
+    pub(super) const fn outcome(self) -> SyncOutcome {
+        match self {
+            Self::Finished(outcome) => outcome,
+            Self::CutShort | Self::Stalled => SyncOutcome::Aborted,
+        }
+    }
+}
+
+/// What a member has reported for the latest query, and what this bot has learnt about it since.
+#[derive(Debug)]
+struct ReceivedReport {
+    summary: RootSummary,
+    /// `true` if a later session with that member has left entries behind. They can be newer than
+    /// the as-of date, so that the roots match although this bot lacks them.
+    has_missed_entries: bool,
+}
+
+impl ReceivedReport {
+    /// Returns `true` if the member has entries that the reported root may not cover.
+    const fn is_incomplete(&self) -> bool {
+        self.summary.has_newer_entries || self.has_missed_entries
+    }
+
+    /// Returns `true` if the member has the same data as the root `local` at the as-of date.
+    fn confirms(&self, local: Option<Root>) -> bool {
+        !self.is_incomplete() && local.is_some() && self.summary.root == local
+    }
 }
 
 /// What a round needs next.
@@ -78,7 +184,7 @@ pub(super) enum SyncRoundStep {
     Wait,
     /// Flood a root query.
     Query,
-    /// More reports are expected. A session with a mismatching neighbour need not wait for them.
+    /// The evaluation has to wait. A session with a mismatching neighbour need not.
     CollectReports,
     /// Start the next session, or end the round.
     Evaluate,
@@ -131,14 +237,12 @@ pub(super) struct SyncRound {
     query_times: [Option<Instant>; 2],
     /// The id and the as-of date of the latest query.
     query: Option<(RootQueryId, EntryVersion)>,
-    reports: BTreeMap<BotId, RootSummary>,
+    reports: BTreeMap<BotId, ReceivedReport>,
     /// `true` if more members have reported their Merkle roots since this bot last checked whether
     /// it has enough reports to decide if it is in sync.
     has_new_reports: bool,
-    /// The outcome of the session with each neighbour that has been tried in this round.
-    outcomes: BTreeMap<BotId, SyncOutcome>,
-    /// The neighbours whose sessions have been cut short in this round, to give others a turn.
-    postponed: BTreeSet<BotId>,
+    /// Neighbours that are not listed are untried.
+    neighbours: BTreeMap<BotId, NeighbourState>,
     /// Set if a sync session has changed the local store since the members were last asked for
     /// their Merkle roots.
     data_changed: bool,
@@ -148,12 +252,6 @@ pub(super) struct SyncRound {
     confirmations: Option<u32>,
     /// Number of members that did not confirm the local root in the last round.
     mismatches: u32,
-}
-
-/// Returns `true` if a member's `summary` shows the same data as the root `local` at its as-of
-/// date.
-fn confirms(summary: &RootSummary, local: Option<Root>) -> bool {
-    !summary.has_newer_entries && local.is_some() && summary.root == local
 }
 
 impl SyncRound {
@@ -166,8 +264,7 @@ impl SyncRound {
             query: None,
             reports: BTreeMap::new(),
             has_new_reports: false,
-            outcomes: BTreeMap::new(),
-            postponed: BTreeSet::new(),
+            neighbours: BTreeMap::new(),
             data_changed: false,
             unconfirmed_rounds: 0,
             confirmations: None,
@@ -177,9 +274,11 @@ impl SyncRound {
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Idle { until } | Phase::QueryScheduled { until } | Phase::Querying { until } => {
-                Some(until)
-            }
+            Phase::Idle { until }
+            | Phase::QueryScheduled { until }
+            | Phase::AwaitingReports { until }
+            | Phase::AwaitingNeighbour { until }
+            | Phase::AwaitingLink { until } => Some(until),
             // Sessions have their own deadlines.
             Phase::Syncing => None,
         }
@@ -199,8 +298,14 @@ impl SyncRound {
         matches!(self.phase, Phase::Idle { .. })
     }
 
-    pub(super) const fn is_querying(&self) -> bool {
-        matches!(self.phase, Phase::Querying { .. })
+    /// Returns `true` during any wait that a report can end.
+    pub(super) const fn is_collecting_reports(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::AwaitingReports { .. }
+                | Phase::AwaitingNeighbour { .. }
+                | Phase::AwaitingLink { .. }
+        )
     }
 
     /// Returns `true` if a round is in progress or due.
@@ -210,15 +315,25 @@ impl SyncRound {
 
     /// Returns `true` if a query would follow earlier attempts to get the root confirmed.
     pub(super) fn is_confirming(&self) -> bool {
-        !self.outcomes.is_empty() || self.unconfirmed_rounds > 0
+        let mut states = self.neighbours.values();
+        states.any(|state| state.outcome().is_some()) || self.unconfirmed_rounds > 0
     }
 
-    pub(super) fn has_synced_with(&self, peer: &BotId) -> bool {
-        self.outcomes.contains_key(peer)
+    fn state_of(&self, peer: &BotId) -> NeighbourState {
+        *self
+            .neighbours
+            .get(peer)
+            .unwrap_or(&NeighbourState::Untried)
     }
 
-    pub(super) fn has_postponed(&self, peer: &BotId) -> bool {
-        !self.is_idle() && self.postponed.contains(peer)
+    pub(super) fn has_outcome(&self, peer: &BotId) -> bool {
+        self.state_of(peer).outcome().is_some()
+    }
+
+    /// Returns `true` if a round is in progress, and has postponed `peer` at some point.
+    pub(super) fn was_ever_postponed(&self, peer: &BotId) -> bool {
+        let state = self.state_of(peer);
+        !self.is_idle() && (state.is_postponed() || matches!(state, NeighbourState::Retried(_)))
     }
 
     /// Returns the as-of date of the latest query.
@@ -277,13 +392,14 @@ impl SyncRound {
             Phase::Idle { until } if until <= now => {
                 self.started_at = now;
                 self.queries_sent = 0;
-                self.outcomes.clear();
-                self.postponed.clear();
+                self.neighbours.clear();
                 self.query_unless_rate_limited(now)
             }
             Phase::QueryScheduled { until } if until <= now => self.query_unless_rate_limited(now),
             Phase::Idle { .. } | Phase::QueryScheduled { .. } => SyncRoundStep::Wait,
-            Phase::Querying { until } => {
+            Phase::AwaitingReports { until }
+            | Phase::AwaitingNeighbour { until }
+            | Phase::AwaitingLink { until } => {
                 if until > now && !self.is_decided(others, root_at) {
                     return SyncRoundStep::CollectReports;
                 }
@@ -324,13 +440,13 @@ impl SyncRound {
         self.queries_sent += 1;
         self.data_changed = false;
         self.reports.clear();
-        self.phase = Phase::Querying {
+        self.phase = Phase::AwaitingReports {
             until: now + REPORT_TIMEOUT,
         };
     }
 
-    /// Counts a report for the latest query. Once all `neighbours` have reported, shortens the wait
-    /// for the other members.
+    /// Counts a report for the latest query. Once all `neighbours` have reported, shortens the
+    /// current wait, whatever its reason.
     pub(super) fn handle_report(
         &mut self,
         now: Instant,
@@ -342,9 +458,16 @@ impl SyncRound {
             return;
         }
 
-        self.reports.insert(report.member, report.summary);
+        let received = ReceivedReport {
+            summary: report.summary,
+            has_missed_entries: false,
+        };
+        self.reports.insert(report.member, received);
         self.has_new_reports = true;
-        if let Phase::Querying { until } = &mut self.phase
+
+        if let Phase::AwaitingReports { until }
+        | Phase::AwaitingNeighbour { until }
+        | Phase::AwaitingLink { until } = &mut self.phase
             && neighbours.all(|neighbour| self.reports.contains_key(&neighbour))
         {
             *until = (*until).min(now + STRAGGLER_TIMEOUT);
@@ -353,7 +476,7 @@ impl SyncRound {
 
     // ---- Sessions ----
 
-    /// Returns the most promising neighbour that has not been tried in this round, or `None` if
+    /// Returns the most promising neighbour that has no outcome in this round, or `None` if
     /// there is none or the members should be queried again first.
     pub(super) fn best_neighbour(&self, candidates: &[SyncCandidate]) -> Option<LinkId> {
         // A session has delivered entries, which may be all that was missing. Use the remaining
@@ -363,17 +486,16 @@ impl SyncRound {
         }
 
         // Neighbours whose sessions were aborted come last, and the id breaks ties.
-        let untried = candidates
-            .iter()
-            .filter(|peer| !self.has_synced_with(&peer.id));
-        let best = untried.min_by_key(|peer| {
-            let summary = self.reports.get(&peer.id).unwrap_or(&peer.summary);
+        let remaining = candidates.iter().filter(|peer| !self.has_outcome(&peer.id));
+        let best = remaining.min_by_key(|peer| {
+            let report = self.reports.get(&peer.id);
+            let summary = report.map_or(&peer.summary, |report| &report.summary);
             // Prefer the most widely reported root, because any peer can claim to have the newest
             // version.
             let support = self
                 .reports
                 .values()
-                .filter(|other| other.root.is_some() && other.root == summary.root)
+                .filter(|other| summary.root.is_some() && other.summary.root == summary.root)
                 .count();
             let rank = (support, summary.is_synchronised, summary.newest);
             (peer.aborted_sessions, Reverse(rank), peer.id)
@@ -386,7 +508,7 @@ impl SyncRound {
     pub(super) fn try_wait_for_neighbour(&mut self, now: Instant) -> bool {
         let may_wait = self.has_queried_within(now, MAX_SERVING_WAIT);
         if may_wait {
-            self.phase = Phase::Querying {
+            self.phase = Phase::AwaitingNeighbour {
                 until: now + STRAGGLER_TIMEOUT,
             };
         }
@@ -398,43 +520,82 @@ impl SyncRound {
     }
 
     pub(super) fn set_outcome(&mut self, peer: BotId, outcome: SyncOutcome) {
-        self.outcomes.insert(peer, outcome);
+        let state = if self.was_ever_postponed(&peer) {
+            NeighbourState::Retried(outcome)
+        } else {
+            NeighbourState::Tried(outcome)
+        };
+        self.neighbours.insert(peer, state);
     }
 
-    /// Notes that a session with `peer` has left entries behind. They can be newer than the as-of
-    /// date of its report, which would then match although this bot lacks them.
+    /// Returns `true` if a slow session with `peer` has to make way for another of `neighbours`,
+    /// which may be faster. A neighbour that has been postponed gets the full time.
+    pub(super) fn is_contended(
+        &self,
+        peer: BotId,
+        mut neighbours: impl Iterator<Item = BotId>,
+    ) -> bool {
+        let is_untried = |other| !self.has_outcome(&other) && !self.was_ever_postponed(&other);
+        !self.was_ever_postponed(&peer)
+            && neighbours.any(|other| other != peer && is_untried(other))
+    }
+
+    /// Postpones `peer` if the round will return to it, and otherwise records the outcome.
+    pub(super) fn on_session_ended(&mut self, now: Instant, peer: BotId, end: SessionEnd) {
+        match end {
+            SessionEnd::CutShort if !self.is_idle() => {
+                self.neighbours.insert(peer, NeighbourState::CutShort);
+            }
+            SessionEnd::Stalled if self.may_resume_download(now) => {
+                self.neighbours.insert(peer, NeighbourState::Stalled);
+            }
+            _ => self.set_outcome(peer, end.outcome()),
+        }
+    }
+
+    /// Notes that a session with `peer` has left entries behind.
     pub(super) fn on_entries_missed(&mut self, peer: &BotId) {
-        if let Some(report) = self.reports.get_mut(peer) {
-            report.has_newer_entries = true;
+        if let Some(received) = self.reports.get_mut(peer) {
+            received.has_missed_entries = true;
         }
     }
 
-    /// Notes that a session was cut short. That says nothing about `peer`, which may be honest and
-    /// have a slow line, so it remains to be tried.
-    pub(super) fn postpone(&mut self, peer: BotId) {
-        if !self.is_idle() {
-            self.outcomes.remove(&peer);
-            self.postponed.insert(peer);
+    /// Handles a neighbour that announces more entries on a new link than this bot has.
+    pub(super) fn on_link_with_more_entries(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        random: &mut Random,
+    ) {
+        // The members that confirmed the local root may lack these entries too.
+        self.mark_unsynchronised(now, random);
+
+        if !self.is_idle() && matches!(self.state_of(&peer), NeighbourState::Tried(_)) {
+            self.neighbours.insert(peer, NeighbourState::Reconnected);
         }
     }
 
-    pub(super) fn may_resume_download(&self, now: Instant) -> bool {
-        !self.is_idle() && now.since(self.started_at) < MAX_RESUMPTION_AGE
-    }
-
-    /// Gives a neighbour whose link has closed during a download time to return. The others may
+    /// Gives `peer` time to return if a download from it was running or postponed. The others may
     /// lack its entries too, and would confirm the local root at once.
-    pub(super) fn wait_for_reconnection(&mut self, now: Instant) {
-        if self.may_resume_download(now) {
-            let until = now + RECONNECTION_WAIT;
-            self.phase = match self.phase {
-                Phase::QueryScheduled { until: at } => Phase::QueryScheduled {
-                    until: at.max(until),
-                },
-                _ => Phase::Querying { until },
-            };
-            self.has_new_reports = false;
+    pub(super) fn on_link_down(&mut self, now: Instant, peer: &BotId, had_session: bool) {
+        let is_unfinished = had_session || self.state_of(peer).is_postponed();
+        if !is_unfinished || !self.may_resume_download(now) {
+            return;
         }
+
+        let until = now + RECONNECTION_WAIT;
+        self.phase = match self.phase {
+            Phase::QueryScheduled { until: at } => Phase::QueryScheduled {
+                until: at.max(until),
+            },
+            _ => Phase::AwaitingLink { until },
+        };
+        // The reports so far may be decisive, and would end the wait at once.
+        self.has_new_reports = false;
+    }
+
+    fn may_resume_download(&self, now: Instant) -> bool {
+        !self.is_idle() && now.since(self.started_at) < MAX_RESUMPTION_AGE
     }
 
     // ---- Evaluation ----
@@ -457,11 +618,11 @@ impl SyncRound {
 
         let local = root_at(as_of);
         let has_confirmed = |member: &BotId| {
-            self.outcomes.get(member) == Some(&SyncOutcome::Converged)
+            self.state_of(member).outcome() == Some(SyncOutcome::Converged)
                 || self
                     .reports
                     .get(member)
-                    .is_some_and(|summary| confirms(summary, local))
+                    .is_some_and(|report| report.confirms(local))
         };
         others
             .filter(|member| is_asked(&query, member) && !has_confirmed(member))
@@ -489,19 +650,19 @@ impl SyncRound {
         };
         let local = root_at(as_of);
 
-        for (member, summary) in &self.reports {
-            if confirms(summary, local) {
+        for (member, report) in &self.reports {
+            if report.confirms(local) {
                 tally.matching += 1;
                 continue;
             }
-            match self.outcomes.get(member) {
+            match self.state_of(member).outcome() {
                 // The session has removed the difference that the member reported.
                 Some(SyncOutcome::Converged) => tally.matching += 1,
                 // A false report costs a Byzantine member nothing. Once a session has been tried,
                 // the report no longer counts against the local root.
                 Some(SyncOutcome::Diverged | SyncOutcome::Aborted) => tally.inconclusive += 1,
                 // The member could not compute its root, and claims nothing that this bot lacks.
-                None if summary.root.is_none() && !summary.has_newer_entries => {
+                None if report.summary.root.is_none() && !report.is_incomplete() => {
                     tally.inconclusive += 1
                 }
                 // The member has another root or newer entries, and no session has tested that.
@@ -511,10 +672,10 @@ impl SyncRound {
 
         // A neighbour that has not reported counts by the outcome of its session.
         let unreported = self
-            .outcomes
+            .neighbours
             .iter()
             .filter(|(member, _)| !self.reports.contains_key(*member));
-        for (_, outcome) in unreported {
+        for outcome in unreported.filter_map(|(_, state)| state.outcome()) {
             match outcome {
                 SyncOutcome::Converged => tally.matching += 1,
                 SyncOutcome::Diverged | SyncOutcome::Aborted => tally.inconclusive += 1,

@@ -138,7 +138,7 @@ fn new_round_forgets_its_sessions_and_queries_at_a_recent_date() {
     assert_eq!(advance(&mut round, HOUR - 1), Wait);
 
     assert_eq!(advance(&mut round, 2 * HOUR), Query);
-    assert!(!round.has_synced_with(&id(1)));
+    assert!(!round.has_outcome(&id(1)));
     assert_eq!(round.next_as_of(wall, date(0)), date(2 * HOUR - 3_000));
 }
 

@@ -918,7 +918,7 @@ fn policy_that_admits_other_entries_starts_a_round() {
         bot.replica.set_policy(bot.now, policy);
         assert_eq!(bot.sent(ANN).pop(), announced);
         bot.wait_until(15_000);
-        assert_eq!(bot.replica.round.is_querying(), starts_round);
+        assert_eq!(bot.replica.round.is_collecting_reports(), starts_round);
     }
 }
 
@@ -1142,7 +1142,7 @@ fn converged_session_of_either_side_starts_the_round_at_once() {
         }
         let status = DataMessage::Status(bot.summary());
         bot.receive(ANN, status).unwrap();
-        assert_eq!(bot.replica.round.is_querying(), is_served);
+        assert_eq!(bot.replica.round.is_collecting_reports(), is_served);
     }
     for (author, state) in [(3, SyncState::Querying), (9, SyncState::Confirming)] {
         let mut bot = unconfirmed();
@@ -1214,7 +1214,7 @@ fn round_is_held_up_for_a_minute_by_a_neighbour_that_fetches_from_this_bot() {
     for (ms, is_waiting) in [(5_000, true), (59_000, true), (60_000, false)] {
         bot.now = now(ms);
         bot.receive(ANN, comparison()).unwrap();
-        assert_eq!(bot.replica.round.is_querying(), is_waiting);
+        assert_eq!(bot.replica.round.is_collecting_reports(), is_waiting);
     }
     let next_query = bot.replica.round.wake_at();
     assert_eq!(next_query, Some(at(63_000)));
