@@ -422,7 +422,7 @@ impl Replica {
 
         // The neighbours' queued requests and uploads may be waiting for their rate limits.
         let throttled = self.peers.iter().map(|(link, peer)| {
-            let awaits_blobs = self.fetchers.has_waiting_uploads(*link);
+            let awaits_blobs = self.fetchers.has_waiting_sync_entries(*link);
             peer.unthrottle_at(now, awaits_blobs, self.queues.is_signalled(*link))
         });
 
@@ -892,7 +892,7 @@ impl Replica {
         for (&link, peer) in &self.peers {
             // Sync responses and blob messages are built on demand, so the queues do not know of
             // them.
-            let awaits_blobs = self.fetchers.has_waiting_uploads(link);
+            let awaits_blobs = self.fetchers.has_waiting_sync_entries(link);
             let has_other = peer.can_respond(self.now.instant, awaits_blobs)
                 || self.fetchers.has_next(link)
                 || self.servers.get(&link).is_some_and(BlobServer::has_next);

@@ -693,7 +693,7 @@ impl Replica {
         // A neighbour ends its uploads by comparing the whole trees. Before that is answered, merge
         // the GC markers that were waiting for the rest of the upload (E-9.3).
         let finished = self.peers.iter().filter(|(link, peer)| {
-            let awaits_blobs = self.fetchers.has_waiting_uploads(**link);
+            let awaits_blobs = self.fetchers.has_waiting_sync_entries(**link);
             peer.has_finished_uploading(awaits_blobs)
         });
         for link in finished.map(|(link, _)| *link).collect::<Vec<_>>() {
@@ -703,7 +703,7 @@ impl Replica {
 
     /// Queues the response to the neighbour's oldest sync request, unless that has to wait.
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
-        let awaits_blobs = self.fetchers.has_waiting_uploads(link);
+        let awaits_blobs = self.fetchers.has_waiting_sync_entries(link);
         let has_room = self.queues.has_room_for_response(link);
         if let Some(peer) = self.peers.get_mut(&link)
             && let Some(request) = peer.next_request(now, awaits_blobs, has_room)

@@ -328,9 +328,9 @@ impl BlobFetchers {
             .is_some_and(|fetcher| fetcher.counts[origin as usize] > 0)
     }
 
-    /// Returns `true` if entries that the neighbour on `link` has uploaded may be waiting for their
-    /// blobs. Those that this bot's own session had delivered before count as that session's.
-    pub(crate) fn has_waiting_uploads(&self, link: LinkId) -> bool {
+    /// Returns `true` if entries from a sync session of either end of `link` are waiting for their
+    /// blobs. An upload counts as this bot's session's if that has delivered the entry first.
+    pub(crate) fn has_waiting_sync_entries(&self, link: LinkId) -> bool {
         self.has_waiting(link, EntryOrigin::Upload) || self.has_waiting(link, EntryOrigin::Session)
     }
 

@@ -108,7 +108,7 @@ fn waiting_entry_passes_from_a_push_to_a_session_but_not_back() {
         bot.offer_as(origin, ANN, blob);
     }
     assert!(bot.fetchers.has_waiting(ANN, EntryOrigin::Session));
-    assert!(bot.fetchers.has_waiting_uploads(ANN));
+    assert!(bot.fetchers.has_waiting_sync_entries(ANN));
     assert!(!bot.fetchers.has_waiting(ANN, EntryOrigin::Push));
 
     bot.fetchers.take_waiting(&blob.hash);
