@@ -142,7 +142,7 @@ impl Cluster {
             return Ok(());
         }
 
-        if !self.check_receive_limit(link) {
+        if !self.take_receive_token(link) {
             // G-18: each controller link has its own rate limit.
             self.plumtree.ignore(now, id);
             return Ok(());
@@ -217,7 +217,7 @@ impl Cluster {
 
         // G-18: each id takes memory, and broadcasts above this rate would be dropped anyway.
         if let PlumtreeMessage::IHave { ids } = &mut message {
-            ids.retain(|id| self.plumtree.is_cached(*id) || self.check_repair_limit(link));
+            ids.retain(|id| self.plumtree.is_cached(*id) || self.take_repair_token(link));
         }
 
         self.plumtree

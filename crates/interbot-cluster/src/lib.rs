@@ -521,7 +521,7 @@ impl Cluster {
                 self.handle_referral(link, &applicant, controller, entry_points);
             }
             (LinkPurpose::Relay, M::Availability(applicant)) => {
-                if self.check_receive_limit(link) {
+                if self.take_receive_token(link) {
                     self.handle_availability(link, applicant);
                 }
             }
@@ -606,7 +606,7 @@ impl Cluster {
                 self.handle_sealed(&sealed)
             }
             message @ (M::Sealed { .. } | M::Lookup(_)) if self.is_controller() => {
-                if self.check_receive_limit(link) {
+                if self.take_receive_token(link) {
                     // G-24: this bot signs the POLL, and would be convicted for a forged lookup.
                     if let M::Lookup(lookup) = &message
                         && (lookup.requester != peer || !self.verify_lookup(lookup))
@@ -626,7 +626,7 @@ impl Cluster {
             } => self.handle_ack(link, peer, version, digest, round),
             M::RequestVote { term, version } => {
                 // Each vote costs a storage write.
-                if self.check_receive_limit(link) {
+                if self.take_receive_token(link) {
                     self.handle_request_vote(link, peer, term, version);
                 }
             }

@@ -734,7 +734,7 @@ impl Cluster {
     }
 
     /// Takes a token from the link's limit for catching up. Returns `false` if none is left.
-    pub(super) fn check_repair_limit(&mut self, link: LinkId) -> bool {
+    pub(super) fn take_repair_token(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
         self.links
             .get_mut(&link)
@@ -742,7 +742,7 @@ impl Cluster {
     }
 
     /// Takes a token from the link's rate limit. Returns `false` if none is left.
-    pub(super) fn check_receive_limit(&mut self, link: LinkId) -> bool {
+    pub(super) fn take_receive_token(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
         let is_allowed = self
             .links

@@ -565,7 +565,7 @@ impl Cluster {
         let signed_directory = ClusterMessage::Directory(membership.signed.clone().into());
 
         // G-11: a peer that is still behind asks again with its next ACK or REQUEST_VOTE.
-        if self.check_repair_limit(link) {
+        if self.take_repair_token(link) {
             self.send(link, &signed_directory);
         }
     }
