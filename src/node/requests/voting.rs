@@ -68,7 +68,7 @@ impl Voting {
                 response: Response::Propose,
             }
         };
-        Ok(self.await_commit(cx, readiness, id, receipt))
+        Ok(self.await_commit(cx, readiness, id, receipt, cx.now()))
     }
 
     pub(super) fn vote(
@@ -80,7 +80,7 @@ impl Voting {
     ) -> Result<Reply, Error> {
         let (proposal, _) = find_open(cx, &params.proposal)?;
         let receipt = cast_vote(cx, proposal, params.choice)?;
-        Ok(self.await_commit(cx, readiness, id, receipt))
+        Ok(self.await_commit(cx, readiness, id, receipt, cx.now()))
     }
 
     pub(super) fn withdraw(
@@ -99,7 +99,7 @@ impl Voting {
             message: format!("This bot withdraws proposal {number}: {summary}."),
             response: Response::Withdraw,
         };
-        Ok(self.await_commit(cx, readiness, id, receipt))
+        Ok(self.await_commit(cx, readiness, id, receipt, cx.now()))
     }
 
     pub(super) fn resign(
@@ -116,7 +116,7 @@ impl Voting {
             message: "This bot gives up its vote.".into(),
             response: Response::Resign,
         };
-        Ok(self.await_commit(cx, readiness, id, receipt))
+        Ok(self.await_commit(cx, readiness, id, receipt, cx.now()))
     }
 
     /// Submits a departure that has waited for the neighbours since `requested_at`. The members in
@@ -141,7 +141,7 @@ impl Voting {
             message,
             response: Response::Leave,
         };
-        Ok(self.await_commit_since(cx, readiness, id, receipt, requested_at))
+        Ok(self.await_commit(cx, readiness, id, receipt, requested_at))
     }
 
     /// Lets a request wait for the commit of its submission, unless no quorum is to be expected.
@@ -151,21 +151,12 @@ impl Voting {
         readiness: &Readiness,
         id: RequestId,
         receipt: PendingReceipt,
-    ) -> Reply {
-        self.await_commit_since(cx, readiness, id, receipt, cx.now())
-    }
-
-    fn await_commit_since(
-        &mut self,
-        cx: &mut RequestContext<'_>,
-        readiness: &Readiness,
-        id: RequestId,
-        receipt: PendingReceipt,
-        since: Instant,
+        requested_at: Instant,
     ) -> Reply {
         let expects_links = readiness.first_links_deadline() > Some(cx.now());
         if cx.core.can_decide() || expects_links {
-            self.0.wait(id, receipt, Some(since + COMMIT_TIMEOUT))
+            self.0
+                .wait(id, receipt, Some(requested_at + COMMIT_TIMEOUT))
         } else {
             Reply::Durable(receipt.defer(cx))
         }
