@@ -200,18 +200,8 @@ impl ReportModel {
         let run = self.runs.entry(bot).or_default();
         run.is_synchronised = matches!(state, SyncState::Synchronised { .. });
         run.has_synchronised |= run.is_synchronised;
-        // A timeout excuses a neighbour only until the round has ended.
         if run.is_synchronised || state == SyncState::NoPeers {
-            let node = net.node(BotRef(bot));
-            run.offers.retain(|peer, offer| {
-                let link = node.member_link(&net.id(BotRef(*peer)));
-                offer.status.is_none_or(|(_, used)| link == Some(used))
-            });
-            for offer in run.offers.values_mut() {
-                if offer.session.take().is_some() {
-                    offer.entries.clear();
-                }
-            }
+            run.end_round(net, bot);
         }
         verdict
     }
@@ -284,6 +274,23 @@ impl ReportModel {
 }
 
 impl Run {
+    fn end_round(&mut self, net: &Network, bot: usize) {
+        // An offer outlives its link only within a round.
+        let node = net.node(BotRef(bot));
+        self.offers.retain(|peer, offer| {
+            let link = node.member_link(&net.id(BotRef(*peer)));
+            offer.status.is_none_or(|(_, used)| link == Some(used))
+        });
+
+        // A timeout must not excuse the neighbour in the next round. The entries that it has
+        // excused go with it, and are offered again by the next comparison.
+        for offer in self.offers.values_mut() {
+            if offer.session.take().is_some() {
+                offer.entries.clear();
+            }
+        }
+    }
+
     fn on_progress(&mut self, now: Instant) {
         if let Some(start_up) = &mut self.start_up {
             start_up.on_progress(now);
