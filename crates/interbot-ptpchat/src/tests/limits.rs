@@ -212,11 +212,14 @@ fn node_forwards_only_what_it_would_accept() {
         let mut victim = Victim::new(transport, VERBS.len() + 1);
         victim.receive_every_verb("tea");
 
-        for length in (7_700..MAX_MESSAGE_LEN).step_by(20) {
+        victim.longest = 0;
+        for length in (7_400..MAX_MESSAGE_LEN).step_by(30) {
             let mut key = victim.message(1, "KEY", json!({"x": "x".repeat(length)}));
             key["target_id"] = behind(0, 0).into();
             victim.receive(1, &key);
         }
+        // It has forwarded the keys up to the last step below the limit.
+        assert!(victim.longest > MAX_MESSAGE_LEN - 30, "{}", victim.longest);
     }
 }
 
