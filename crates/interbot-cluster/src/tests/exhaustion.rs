@@ -531,5 +531,6 @@ fn controller_signs_at_most_64_members_and_64_votes() {
     let membership = victim.cluster.membership.expect("the bot is in a cluster");
     assert_eq!(membership.arrivals.len(), 1);
     assert_eq!(membership.signed.directory.members.len(), 64);
-    assert_eq!(membership.signed.votes.len(), 33);
+    // Only the last 32 voters and the victim itself are still members.
+    assert_eq!(membership.signed.votes.len(), 32 + 1);
 }

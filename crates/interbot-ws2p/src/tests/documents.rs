@@ -218,6 +218,8 @@ fn longest_documents_of_duniter_are_pushed_and_none_that_would_close_the_link() 
         block
     };
 
+    // An output has 2,000 bytes, so 131 exceed a transaction's 256 KiB. Of the transactions with 100
+    // outputs, 6 exceed a pushed frame's 1 MiB, and 37 exceed a block's 7 MiB.
     for (kind, document, is_pushed) in [
         (DocumentKind::Transaction, transaction(100), Ok(true)),
         (
