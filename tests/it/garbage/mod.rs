@@ -270,7 +270,7 @@ fn status_and_error_name_the_member_whose_values_hold_the_quota() {
     });
 }
 
-/// The price of waiting for nobody, as `manual::limits` states it.
+/// The price of waiting for nobody, as `manual::data` states it in "Limits of garbage collection".
 #[test]
 fn late_write_takes_effect_only_if_the_later_deletion_has_been_collected() {
     for (days, facts) in [(29, 0), (31, 1)] {

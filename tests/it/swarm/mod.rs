@@ -6,7 +6,8 @@
 //!
 //! The simulator's invariants cover links, maps, logs, posts and membership. [`history`] checks the
 //! counters, direct messages, calls and claims of the script, and [`probe`] demands that every
-//! feature works after it. A quotation in a comment is the limit that justifies an exception.
+//! feature works after it. A quotation in a comment is the limit that justifies an exception. It
+//! comes from that page, or from one to which it links.
 #![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 mod application;

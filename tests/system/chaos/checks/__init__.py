@@ -1,5 +1,7 @@
 """Checks a history against the guarantees and limits in src/manual/limits.md.
 
+That page lists the sections of the specification that state the rarer limits.
+
 Each check yields the name of a violated property with the records that show it.
 """
 
