@@ -17,7 +17,7 @@ use crate::api::{Json, Request, RequestId};
 use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostDelivery, PostId};
-use crate::protocol::membership::MemberStatus;
+use crate::protocol::membership::{MemberStatus, MembershipEvent};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::{Instant, UnixMillis};
@@ -31,6 +31,8 @@ const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 /// For this long after a start, a wrong clock can make a bot skip a new post (P-7.3). It is twice
 /// the period of that rule, because the bot's monotonic clock can be slow too.
 const MISDATING_PERIOD: Duration = Duration::from_secs(240);
+/// How long it takes for the next HEAD of an author to turn a missing post into a gap (P-19.2).
+const HEAD_GAP_TIME: Duration = Duration::from_secs(600);
 
 /// The topic and the body of a post.
 type Content = (String, Json);
@@ -117,8 +119,8 @@ struct Receiver {
     misdated: BTreeMap<PostId, Instant>,
     /// The posts that arrived while the bot's ledger did not let their author post (P-6, M-64).
     unauthorised: BTreeSet<PostId>,
-    /// The authors for which the bot has reported a gap in this run.
-    gaps: BTreeSet<BotId>,
+    /// The author and the time of each gap that the bot has reported in this run.
+    gaps: BTreeSet<(BotId, Instant)>,
 }
 
 /// The state of the network when it last settled.
@@ -137,6 +139,8 @@ pub(super) struct PostModel {
     sent: BTreeMap<PostId, ([u8; 64], Instant)>,
     settled: Option<Settled>,
     members_changed_at: Instant,
+    /// The keys that have ever been readers, or been removed.
+    restricted: BTreeSet<BotId>,
 }
 
 impl PostModel {
@@ -174,6 +178,12 @@ impl PostModel {
         });
     }
 
+    #[cfg(test)]
+    pub(super) fn plant_unauthorised(&mut self, bot: usize, id: PostId) {
+        let receiver = self.receivers.entry(bot).or_default();
+        receiver.unauthorised.insert(id);
+    }
+
     /// Returns when the post `id` first left its author, if that is a node.
     pub(super) fn sent_at(&self, id: &PostId) -> Option<Instant> {
         self.sent.get(id).map(|(_, at)| *at)
@@ -205,7 +215,14 @@ impl PostModel {
                 return self.on_accepted(net, subjects, bot, post);
             }
             SimObservation::Protocol(Event::Broadcast(PostDelivery::Gap { author, .. })) => {
-                receiver.gaps.insert(*author);
+                receiver.gaps.insert((*author, net.now()));
+            }
+            SimObservation::Protocol(Event::Membership(event)) => {
+                if let MembershipEvent::MemberChanged { member, status, .. } = **event
+                    && status.is_none_or(|status| status == MemberStatus::Reader)
+                {
+                    self.restricted.insert(member);
+                }
             }
             SimObservation::StorageLost => {
                 self.authors.entry(bot).or_default().has_lost_storage = true;
@@ -361,7 +378,7 @@ impl PostModel {
                 is_due
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].accepted.contains_key(id)
-                    && !self.receivers[&peer].unauthorised.contains(id)
+                    && !self.may_have_dropped(net, bots, peer, id)
                     && !self.may_have_skipped(peer, id, *at)
                     && !self.may_have_expired(net, bot, id, *at)
             };
@@ -374,14 +391,51 @@ impl PostModel {
         Ok(())
     }
 
+    /// Returns `true` if `bot` had to drop the post `id` because its author could not post, and has
+    /// reported the gap if that is due.
+    fn may_have_dropped(&self, net: &Network, bots: &[usize], bot: usize, id: &PostId) -> bool {
+        let receiver = &self.receivers[&bot];
+        if !receiver.unauthorised.contains(id) {
+            return false;
+        }
+
+        // P-19.1: a later post reveals the gap, unless a new incarnation has reused the number.
+        let is_revealed_by_post = receiver
+            .accepted_after(id)
+            .any(|(later, _)| later.incarnation == id.incarnation);
+
+        // P-19.2: so does the next HEAD of that run. But a reader's HEADs report no posts, and a
+        // former member may have reused the number.
+        let sent_at = self.sent_at(id).unwrap_or(net.now());
+        let is_still_running =
+            |author| bots.contains(&author) && self.receivers[&author].started_at <= sent_at;
+        let is_revealed_by_head = sent_at + HEAD_GAP_TIME <= net.now()
+            && net.index_of(&id.author).is_some_and(is_still_running)
+            && !self.restricted.contains(&id.author);
+
+        let is_gap_due = is_revealed_by_post || is_revealed_by_head;
+        !is_gap_due || self.has_reported_gap(bot, id)
+    }
+
+    /// Returns `true` if `bot` has reported a gap in the place of the post `id`: after that was sent,
+    /// and before it accepted a later one of that author (P-19.1).
+    fn has_reported_gap(&self, bot: usize, id: &PostId) -> bool {
+        let receiver = &self.receivers[&bot];
+        receiver.gaps.iter().any(|&(author, at)| {
+            author == id.author
+                && self.sent_at(id) <= Some(at)
+                && receiver.accepted_after(id).all(|(_, later)| at <= *later)
+        })
+    }
+
     /// Returns `true` if the protocol let `bot` skip the post `id`, which a neighbour had at `at`.
     fn may_have_skipped(&self, bot: usize, id: &PostId, at: Instant) -> bool {
         let receiver = &self.receivers[&bot];
         // The previous run may have stored a cursor, and crashed before it could deliver.
         let is_before_start = self.sent_at(id) < Some(receiver.started_at);
         // Delivery is FIFO, so a post is skipped once a later one of its author has been accepted.
-        let is_overtaken = (receiver.accepted.range(id..))
-            .take_while(|(later, _)| later.author == id.author)
+        let is_overtaken = receiver
+            .accepted_after(id)
             .any(|(_, accepted_at)| *accepted_at <= at);
         // A skipped post advances the cursor, so it too can overtake an earlier one.
         let is_misdated = (receiver.misdated.range(id..))
@@ -390,7 +444,7 @@ impl PostModel {
         // A suspension can hold a post up until the bot no longer expects it (P-19.2).
         let is_overdue = self.sent_at(id).is_some_and(|sent| sent + CACHE_TIME <= at);
 
-        let has_reported_gap = receiver.gaps.contains(&id.author);
+        let has_reported_gap = self.has_reported_gap(bot, id);
         is_before_start || is_overtaken || ((is_misdated || is_overdue) && has_reported_gap)
     }
 
@@ -409,6 +463,12 @@ impl PostModel {
 }
 
 impl Receiver {
+    /// Returns the accepted posts that follow the missing post `id` in its author's order.
+    fn accepted_after(&self, id: &PostId) -> impl Iterator<Item = (&PostId, &Instant)> {
+        let later = self.accepted.range(id..);
+        later.take_while(|(later, _)| later.author == id.author)
+    }
+
     /// Notes the arrival of a post, whether its author may post, and whether it seems older than
     /// this run of the bot, which may then skip it (P-7.3).
     fn on_receipt(&mut self, net: &Network, bot: usize, post: &Post) {

@@ -407,17 +407,6 @@ fn second_link_with_a_peer_is_found() {
 }
 
 #[test]
-fn post_that_an_open_link_loses_is_found() {
-    expect(LinkConsistency, "stayed open", async |sim, _| {
-        sim.ignore(CompleteDelivery);
-        sim.sleep(20 * SECOND).await;
-        intercept_post(sim, b"lost");
-        sim.sleep(60 * SECOND).await;
-        sim.settle().await;
-    });
-}
-
-#[test]
 fn later_demotion_of_its_author_does_not_excuse_the_loss_of_a_post() {
     expect(
         LinkConsistency,
@@ -439,17 +428,59 @@ fn later_demotion_of_its_author_does_not_excuse_the_loss_of_a_post() {
 }
 
 #[test]
-fn gap_does_not_excuse_the_loss_of_a_correctly_dated_post() {
-    expect(LinkConsistency, "stayed open", async |sim, [ann, ..]| {
-        sim.ignore(CompleteDelivery);
-        sim.sleep(20 * SECOND).await;
-        intercept_post(sim, b"lost");
-        let (author, count) = (ann.id(), 1);
-        let gap = Event::Broadcast(PostDelivery::Gap { author, count });
-        plant(sim, BOB, SimObservation::Protocol(gap));
-        sim.sleep(60 * SECOND).await;
-        sim.settle().await;
-    });
+fn post_that_an_open_link_loses_is_found_unless_it_is_excused() {
+    // Each row says what happens to ann's posts at bob, in order.
+    for (steps, is_violation) in [
+        ("lost", true),
+        ("lost, gap", true),
+        ("unauthorised", false),
+        ("unauthorised, next post", true),
+        ("unauthorised, gap, next post", false),
+        ("unauthorised, next post, gap", true),
+        ("unauthorised, next HEAD", true),
+        ("unauthorised, next HEAD, gap", false),
+        ("late, gap", false),
+        ("gap, late", true),
+    ] {
+        let result = Sim::try_run(1, async |sim| {
+            let [ann, ..] = sim.community(["ann", "bob", "cat"]).await;
+            sim.ignore(CompleteDelivery);
+            for step in steps.split(", ") {
+                sim.sleep(20 * SECOND).await;
+                match step {
+                    "lost" => drop(intercept_post(&sim, b"lost")),
+                    "unauthorised" => {
+                        let id = intercept_post(&sim, b"dropped").0.id();
+                        sim.with_network(|net| {
+                            net.checker.get_mut().posts.plant_unauthorised(BOB, id)
+                        });
+                    }
+                    // Bob's only remaining neighbour gets the post two minutes after it was sent.
+                    "late" => {
+                        let is_accepted: Filter =
+                            |_, seen| matches!(seen, SimObservation::Protocol(Event::Broadcast(_)));
+                        let mut accepted =
+                            intercept(&sim, is_accepted, |net| publish(net, b"late"));
+                        sim.crash(&ann);
+                        sim.sleep(120 * SECOND).await;
+                        plant(&sim, CAT, accepted.remove(0));
+                    }
+                    "gap" => {
+                        let author = ann.id();
+                        let gap = Event::Broadcast(PostDelivery::Gap { author, count: 1 });
+                        plant(&sim, BOB, SimObservation::Protocol(gap));
+                    }
+                    "next post" => sim.with_network(|net| publish(net, b"next")),
+                    "next HEAD" => sim.sleep(600 * SECOND).await,
+                    _ => unreachable!("{step}"),
+                }
+            }
+            sim.sleep(60 * SECOND).await;
+            sim.settle().await;
+        });
+        let found = result.err().map(|it| it.cause.contains("stayed open"));
+        assert_eq!(found, is_violation.then_some(true), "{steps}");
+    }
 }
 
 #[test]
