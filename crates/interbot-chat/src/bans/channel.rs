@@ -13,8 +13,6 @@
 
 use std::collections::BTreeMap;
 
-use interbot::UnixMillis;
-
 use super::{Ban, Lift, Mask};
 use crate::config::{Channel, Config};
 use crate::message::{ChannelBan, Event};
@@ -66,8 +64,6 @@ struct Listed {
     /// `false` while the ban has been requested, but has not been in a report. It is not requested
     /// again, because the report may predate the request, or the server may reject the mask.
     is_confirmed: bool,
-    /// The expiry that the integration was last told in this session.
-    announced_expiry: Option<Option<UnixMillis>>,
 }
 
 impl BanList {
@@ -99,14 +95,13 @@ impl BanList {
             let origin = if self.wanted.contains_key(&key) {
                 Origin::ThisCommunity
             } else {
-                previous.as_ref().map_or(Origin::Unchecked, |it| it.origin)
+                previous.map_or(Origin::Unchecked, |it| it.origin)
             };
             let listed = Listed {
                 mask,
                 is_managed: entry.managed,
                 origin,
                 is_confirmed: true,
-                announced_expiry: previous.and_then(|it| it.announced_expiry),
             };
             self.listed.insert(key, listed);
         }
@@ -218,32 +213,6 @@ impl BanList {
         }
     }
 
-    /// Returns an event for each ban whose expiry the integration does not know yet.
-    pub(crate) fn take_expiry_changes(&mut self) -> Vec<Event> {
-        let mut events = Vec::new();
-        if !self.channel.apply_bans {
-            return events;
-        }
-
-        for (key, listed) in self.listed.iter_mut().filter(|(_, it)| it.is_managed) {
-            let Some(Wanted { ban, .. }) = self.wanted.get(key) else {
-                continue;
-            };
-            let announced = listed.announced_expiry.replace(ban.expires_at);
-            if announced != Some(ban.expires_at) {
-                let ban = ChannelBan {
-                    mask: listed.mask.clone(),
-                    ..ban.clone()
-                };
-                events.push(Event::BanExpiryChanged {
-                    channel: self.channel.name.clone(),
-                    ban,
-                });
-            }
-        }
-        events
-    }
-
     /// Returns the number of bans that do not fit, once for each time that the list fills up.
     pub(crate) fn take_overflow(&mut self) -> Option<usize> {
         let overflow = self.missing().count();
@@ -296,7 +265,6 @@ impl BanList {
                 is_managed: true,
                 origin: Origin::ThisCommunity,
                 is_confirmed: false,
-                announced_expiry: Some(ban.expires_at),
             };
             self.listed.insert(ban.mask.canonical().into(), listed);
         }

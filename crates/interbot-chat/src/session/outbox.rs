@@ -143,7 +143,6 @@ impl Outbox {
     }
 }
 
-#[expect(clippy::large_enum_variant, reason = "only ever a return value")]
 enum Next {
     Event(Event),
     /// Output is waiting, and may be sent after this time.
@@ -185,21 +184,13 @@ impl State {
             interval: Duration::from_millis(limits.line_interval_ms),
         };
 
-        // Unpaced events go first and ignore the rate limit. They include the changes of a ban's
-        // expiry, which only inform the integration and send nothing to the server. While `bans` is
-        // `None`, no ban list may change.
-        if self.outbox.unpaced.is_empty() && self.bans.is_some() {
-            self.outbox.unpaced.extend(
-                self.channels
-                    .values_mut()
-                    .flat_map(|list| list.take_expiry_changes()),
-            );
-        }
+        // Unpaced events go first and ignore the rate limit.
         if let Some(event) = self.outbox.unpaced.pop_front() {
             return Next::Event(event);
         }
 
-        // Charge the rate limit only if there is something to send.
+        // Charge the rate limit only if there is something to send. While `bans` is `None`, no ban
+        // list may change.
         let has_ban_changes =
             self.bans.is_some() && self.channels.values().any(|list| list.has_changes());
         let mut sendable = Priority::ALL.into_iter().filter(|it| self.may_send(*it));

@@ -366,7 +366,7 @@ fn long_reason_is_shortened_and_holds_nothing_up() {
 }
 
 #[test]
-fn prolonged_ban_emits_its_new_expiry() {
+fn prolonged_ban_outlasts_the_expiry_with_which_it_was_set() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, NAMES).await;
         let now = bots[0].wall_clock().await.0;
@@ -382,7 +382,8 @@ fn prolonged_ban_emits_its_new_expiry() {
                 bot.chat.ban(request).await.unwrap();
             }
             sim.sleep(seconds(10)).await;
-            assert_eq!(bots[2].ban_list(CHANNEL)["*!*@noisy.example"], expected);
+            assert_eq!(bots[2].chat.bans().await.unwrap()[0].expires_at, expected);
+            assert_eq!(bots[2].ban_list(CHANNEL)["*!*@noisy.example"], in_days(1));
         }
         sim.fast_forward(91 * DAY).await;
         sim.sleep(seconds(10)).await;

@@ -119,9 +119,6 @@ impl ChatBot {
                             .map(|ban| (ban.mask.to_string(), ban.expires_at)),
                     );
                 }
-                Event::BanExpiryChanged { channel: name, ban } if name == channel => {
-                    list.insert(ban.mask.to_string(), ban.expires_at);
-                }
                 Event::Unban {
                     channel: name,
                     masks,
