@@ -166,6 +166,35 @@ def test_limnoria_without_a_factoid_yields_to_one_that_has_it(testbed):
         assert "hot" in answer
 
 
+def test_limnorias_exception_waits_for_another_bots_answer(testbed):
+    server = InspIrcd(testbed)
+    ann = server.ann
+    # The arguments name the bots that fail. Failing is quicker than answering.
+    code = """
+        def weather(self, irc, msg, args):
+            if irc.nick in args:
+                raise OSError("the site is unreachable")
+            time.sleep(1)
+            irc.reply("sunny")
+        @commands.thread
+        def forecast(self, irc, msg, args):
+            self.weather(irc, msg, args)
+    """
+    start_twins(server, "limnoria", code=code)
+    # This waits for the bots' last lines about their start.
+    assert ann.answers("!weather") == ["ann: sunny"]
+
+    assert ann.answers("!weather one") == ["ann: sunny"]
+    assert ann.answers("!forecast two") == ["ann: sunny"]
+
+    [error] = ann.answers("!weather one two")
+    assert "An error has occurred" in error
+
+    testbed.kill("two")
+    [error] = ann.answers("!weather one")
+    assert "An error has occurred" in error
+
+
 @pytest.mark.parametrize("kind", CATCH_ALL)
 def test_plugin_that_replies_to_any_command_yields_to_a_bot_that_has_it(testbed, kind):
     server = InspIrcd(testbed)
