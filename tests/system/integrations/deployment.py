@@ -3,7 +3,10 @@
 import contextlib
 import os
 import signal
+import sys
 from pathlib import Path
+
+import pytest
 
 import interbot
 from testbed import ROOT, TIMEOUT, Testbed, require, until
@@ -19,6 +22,16 @@ class Deployment(Testbed):
     def __init__(self, **options):
         super().__init__(**options)
         self.processes = {}
+        # The directory that has the frameworks' commands in `bin`.
+        self.python_prefix = Path(sys.prefix)
+        self.eggdrop_has_console = False
+
+    def use_release(self, package, version):
+        """Makes the bots use an old release, which `.ci/install` has put beside the current one."""
+        self.python_prefix = Path(sys.prefix, "releases", f"{package}-{version}")
+        if not self.python_prefix.exists():
+            pytest.skip(f"not installed: {package} {version}")
+        os.environ["PYTHONPATH"] += f"{os.pathsep}{self.python_prefix}"
 
     def address(self, name):
         return f"127.0.0.1:{self.port(name)}"

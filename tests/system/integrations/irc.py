@@ -229,7 +229,10 @@ class IrcServer:
         flags = [] if (directory / "users").exists() else ["-m"]
         if not background:
             flags.append("-n")
-        testbed.start(name, "eggdrop", *flags, "eggdrop.conf", **user)
+        if testbed.eggdrop_has_console:
+            flags.append("-t")
+        # A console stops the bot at the end of its input, so that stays open.
+        testbed.start(name, "eggdrop", *flags, "eggdrop.conf", stdin=subprocess.PIPE, **user)
         if background:
             assert testbed.processes[name].wait(TIMEOUT) == 0
             testbed.callback(os.kill, int((directory / "pid").read_text()), signal.SIGKILL)
@@ -273,7 +276,7 @@ class IrcServer:
         users = "\n  ".join(["user 1", *owner]) + "\n\n" + more_users
         testbed.write(name, "conf/users.conf", users)
         (testbed.root / name / "plugins").mkdir(exist_ok=True)
-        supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
+        supybot = str(testbed.python_prefix / "bin/supybot")
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
 
     def sopel(

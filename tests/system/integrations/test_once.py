@@ -49,6 +49,10 @@ def test_three_frameworks_answer_each_of_200_lines_once(testbed):
 @pytest.mark.parametrize("fakelag", [True, False])
 @pytest.mark.parametrize("kind", FRAMEWORKS)
 def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kind, fakelag):
+    check_takeovers(testbed, kind, fakelag)
+
+
+def check_takeovers(testbed, kind, fakelag=True, only_faults=None):
     server = InspIrcd(testbed, fakelag)
     ann = server.ann
     start_twins(server, kind)
@@ -97,7 +101,8 @@ def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kin
         "unable to send": (lambda: drop_irc_packets("sport"), restore_irc_packets),
         "killed": (lambda: send_signal(signal.SIGKILL), lambda: None),
     }
-    for index, (name, (begin, end)) in enumerate(faults.items()):
+    for index, name in enumerate(only_faults or faults):
+        begin, end = faults[name]
         # An answer of its own shows that the bot has recovered, and makes it bid at once again.
         ann.send(f"MODE {CHANNEL} -v+vm two one")
         calculate(ann, [1000 + index], 0, 1)

@@ -1,0 +1,36 @@
+"""Repeats a few tests with the oldest releases that the pages name, and with `eggdrop -t`."""
+
+import pytest
+
+from . import test_bans, test_behaviours, test_loading, test_once
+from .existing import FRAMEWORKS
+
+pytestmark = pytest.mark.integrations
+
+OLDEST_RELEASES = {"limnoria": "2023.1.28", "sopel": "8.0.1"}
+
+
+@pytest.fixture(params=FRAMEWORKS)
+def kind(request, testbed):
+    if request.param == "eggdrop":
+        testbed.eggdrop_has_console = True
+    else:
+        testbed.use_release(request.param, OLDEST_RELEASES[request.param])
+    return request.param
+
+
+def test_plugin_loads(server, kind):
+    test_loading.test_plugin_takes_only_the_word_interbot(server, kind)
+
+
+def test_one_bot_answers(testbed, kind):
+    test_behaviours.test_each_kind_of_plugin_answers_once(testbed, kind)
+
+
+def test_standby_takes_over(testbed, kind):
+    test_once.check_takeovers(testbed, kind, only_faults=["muted", "killed"])
+
+
+@pytest.mark.parametrize("kind", ["limnoria", "eggdrop"], indirect=True)
+def test_shared_bans_are_applied(testbed, server, kind):
+    test_bans.test_channel_follows_the_safe_shared_bans(testbed, server, kind)
