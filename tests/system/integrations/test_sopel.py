@@ -53,3 +53,13 @@ def test_sopel_and_limnoria_answer_once_and_other_plugins_keep_their_commands(te
     assert ann.answers("sop: search tea") == ["ann: Found `tea`."]
     ann.ask("sop", "!reload interbot", "done")
     ann.ask("sop", "what tea", "tea = hot")
+
+
+def test_sopel_that_is_too_old_logs_the_reason_and_works_without_the_plugin(testbed, server):
+    testbed.use_release("sopel", "8.0.0")
+    server.sopel("sop", plugins=["calc"])
+    server.ann.expect(nick="sop", command="JOIN")
+    assert "this plugin needs Sopel 8.0.1 or newer" in testbed.log("sop")
+
+    server.ann.ask("sop", "!reload", "done")
+    server.ann.ask("sop", "!calc 6*7", "42")
