@@ -1,9 +1,10 @@
 //! The running bot's log on standard output.
 
-use interbot::api::Event;
+use interbot::api::{Event, Status};
 use interbot::client::Bot;
 use serde_json::{Value, json};
 
+use crate::error::Result;
 use crate::log_queue::LogQueue;
 use crate::output::{Output, Tone, describe_event, escape_lines, now, time, views};
 
@@ -37,11 +38,15 @@ impl Log {
         self.0.push((value, text.unwrap_or_default()));
     }
 
-    /// Logs the events of `bot` until it stops.
-    pub(super) fn follow(&self, bot: &Bot) {
+    /// Passes the status of `bot` to `announce`, and then logs its events in the background until
+    /// it stops.
+    pub(super) async fn follow(&self, bot: &Bot, announce: impl FnOnce(&Status)) -> Result<()> {
+        // The bot is already running. Subscribe first, so that no event after the status is missed.
+        let mut events = bot.events();
+        announce(&bot.status().await?);
+
         let log = self.clone();
         let bot = bot.clone();
-        let mut events = bot.events();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 if let Ok(event) = event {
@@ -51,6 +56,7 @@ impl Log {
                 }
             }
         });
+        Ok(())
     }
 
     pub(super) async fn flush(&self) {
@@ -71,4 +77,38 @@ async fn vote_prompt(bot: &Bot, event: &Event) -> Option<String> {
             proposal.number
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use interbot::api::ProposedChange;
+    use tokio::runtime::Handle;
+    use tokio::task::block_in_place;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn event_during_the_announcement_is_logged() {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = interbot_host::Builder::new(dir.path()).name("ann");
+        let bot = builder.create().start().await.unwrap();
+        let (sender, entries) = mpsc::channel();
+        let log = Log(LogQueue::start(move |(entry, _)| drop(sender.send(entry))));
+
+        let decide = async {
+            let mut events = bot.events();
+            let change = ProposedChange::rename("ann", "anna");
+            bot.propose(change, "").await.unwrap();
+            while !matches!(events.next().await.unwrap(), Ok(Event::Decided { .. })) {}
+        };
+        let announce = |_: &Status| block_in_place(|| Handle::current().block_on(decide));
+        log.follow(&bot, announce).await.unwrap();
+
+        // The entries end when the bot has stopped and the log is dropped.
+        bot.stop().await.unwrap();
+        drop(log);
+        assert!(entries.iter().any(|entry| entry["type"] == "decided"));
+    }
 }

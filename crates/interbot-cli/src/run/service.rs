@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use interbot::api::{Error, ErrorKind, Event, JoinPhase, JoinProgress};
+use interbot::api::{Error, ErrorKind, Event, JoinPhase, JoinProgress, Status};
 use interbot::client::Bot;
 use interbot_host::control::Server;
 use interbot_host::{Builder, Migration};
@@ -155,8 +155,8 @@ impl Service {
         // With `--rpc`, the events are left to the parent process. It subscribes itself, and must
         // get the warnings from the start, which the log would otherwise take.
         if !self.is_rpc {
-            self.announce(&bot).await?;
-            self.log.follow(&bot);
+            let announce = |status: &Status| self.announce(status);
+            self.log.follow(&bot, announce).await?;
         }
 
         // Wherever the bot is stopped below, the server is polled too, so that it tells its
@@ -210,8 +210,7 @@ impl Service {
     }
 
     /// Logs that the bot has started, with what its owner should know about it.
-    async fn announce(&self, bot: &Bot) -> Result<()> {
-        let status = bot.status().await?;
+    fn announce(&self, status: &Status) {
         let metrics = self.monitoring.as_ref().map(|(_, address)| *address);
 
         let mut text = format!(
@@ -222,7 +221,7 @@ impl Service {
         if !status.addresses.is_empty() {
             text += &format!(", at {}", status.addresses.join(", "));
         }
-        text += &format!(": {}", views::membership(&status).text);
+        text += &format!(": {}", views::membership(status).text);
         let started = json!({ "type": "started", "status": status, "metrics": metrics });
         // The log prints `started` with `--json`, and otherwise the text.
         self.log.entry(started, Some(escape(&text)));
@@ -245,7 +244,6 @@ impl Service {
                 "Leave this running. To add a bot, run `interbot invite` in another terminal.",
             );
         }
-        Ok(())
     }
 }
 
