@@ -5,7 +5,7 @@ import os
 import shlex
 import subprocess
 
-from testbed import TIMEOUT, until
+from testbed import TIMEOUT, matches, until
 
 
 def command_line(name, *arguments):
@@ -54,6 +54,14 @@ class Bot:
     def expect(self, kind, since=0, **fields):
         """Returns the first event from the index `since` on that has this type and these fields."""
         return self.process.expect({"type": kind, **fields}, since)
+
+    def expect_join_phase(self, phase):
+        """Waits until the log shows the bot's application in `phase`, and returns that progress.
+        The phase must last until the test acts. The bot may reach it before it logs its start."""
+        at_start = self.expect("started")["status"]["joining"]
+        if matches(at_start, {"phase": phase}):
+            return at_start
+        return self.expect("join_progress", phase=phase)
 
     def expect_outcome(self, number, outcome="passed"):
         return self.expect("decided", proposal={"number": number, "outcome": outcome})

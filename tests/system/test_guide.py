@@ -563,9 +563,7 @@ def test_voter_that_rejoins_after_a_recovery_confirms_the_branch(bots):
     recover(bots)
     keep_only_key(bot)
     back = invite(others[0], bot.name, role="rejoin")
-    # The bot can get that far before it logs its start, which then has the request.
-    if back.expect("started")["status"]["joining"]["phase"] != "confirmation_required":
-        back.expect("join_progress", phase="confirmation_required")
+    back.expect_join_phase("confirmation_required")
     report = diagnosis(back, "membership")
     assert others[0].json("status")["branch"]["id"] in report
     back.run(re.search("`interbot (confirm .*)`", report)[1])

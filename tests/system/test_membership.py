@@ -31,7 +31,7 @@ def test_applicant_learns_of_admission_promptly(testbed):
     bots = community(testbed, 3)
     earlier = bots[0].propose("amend voting-period=3d")
     new = invite(bots[0], "b4")
-    number = new.expect("join_progress", phase="voting")["proposal"]
+    number = new.expect_join_phase("voting")["proposal"]
     time.sleep(15)
     vote(bots[1:], number)
     decided = bots[0].expect_outcome(number)
@@ -199,7 +199,7 @@ def test_member_removed_while_offline_rejoins(testbed):
     vote(voters[1:], voters[0].propose("remove b4"))
     voters[0].expect("member_removed", member={"id": offline.id})
     back = invite(voters[0], "b4")
-    vote(voters[1:], back.expect("join_progress", phase="voting")["proposal"])
+    vote(voters[1:], back.expect_join_phase("voting")["proposal"])
     back.expect("join_progress", phase="member")
     voters[0].expect_status(back, "voter")
 
