@@ -20,7 +20,7 @@ use interbot::{BotId, Identity, StorageItem, UnixMillis};
 use zeroize::Zeroizing;
 
 use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
-use crate::files::{self, DirLock};
+use crate::files;
 use crate::storage::Visit;
 use crate::{DataDir, FileStorage, Storage, read_key, write_key};
 
@@ -149,9 +149,7 @@ impl Backup {
     fn install(&self, dir: &Path, may_replace: bool) -> Result<Option<PathBuf>, Error> {
         let io_error = |error| files::error(dir, &error);
         let (mut reader, header) = Reader::open(&self.file)?;
-        files::create_private_dir(dir).map_err(io_error)?;
-        let lock = DirLock::acquire(dir)?;
-        DataDir::check_format(dir)?;
+        let lock = DataDir::create_and_lock(dir)?;
 
         // The directory must not belong to another bot.
         let has_key = exists(&dir.join(KEY))?;
@@ -550,6 +548,6 @@ mod tests {
         let entries = fs::read_dir(old).unwrap();
         let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
-        assert_eq!(names, [CONFIG, KEY, "lock", STATE]);
+        assert_eq!(names, [".gitignore", CONFIG, KEY, "lock", STATE]);
     }
 }

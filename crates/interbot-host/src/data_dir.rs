@@ -1,6 +1,6 @@
 //! The directory with a bot's key and stored state.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use interbot::Identity;
@@ -19,11 +19,37 @@ pub(crate) const STATE: &str = "state";
 /// The state of a finished migration or restore that has yet to replace [`STATE`].
 pub(crate) const NEXT_STATE: &str = "state.next";
 
+/// The files that this crate and the `interbot` program create in a data directory. The patterns
+/// are narrow, because it may also have the user's files. The question marks match a community id.
+const GITIGNORE: &str = "\
+# Created by interbot. These files have the bot's secret key, settings and data.
+/.gitignore
+/config.toml
+/config.toml.new
+/config.toml.unfinished
+/control.pipe
+/key
+/key.unfinished
+/last-migration.pending*
+/last-migration.txt*
+/last-migration.unread*
+/lock
+/migration/????????????????????????????????????????????????????????????????/
+/migration/draft/
+/migration/lock
+/state/
+/state.next/
+/state.previous-*/
+/state.restoring/
+/temporary-backup-*
+";
+
 /// A bot's data directory, locked against use by a second bot.
 ///
 /// | entry | content |
 /// | --- | --- |
 /// | `key` | The bot's secret key; see [`read_key`]. It cannot be replaced, so back it up. |
+/// | `.gitignore` | Hides the bot's files from git. It is written once, before the key. An existing one is not changed, so give the bot a directory of its own. |
 /// | `lock` | An empty file that is locked while the directory is in use. |
 /// | `control.sock` | The socket through which the `interbot` program reaches the running bot. |
 /// | `temporary-backup-N` | A backup that a client of that socket is copying. |
@@ -82,9 +108,7 @@ impl DataDir {
         let io_error = |error| files::error(path.as_ref(), &error);
         // The program may change its working directory later.
         let path = std::path::absolute(&path).map_err(io_error)?;
-        files::create_private_dir(&path).map_err(io_error)?;
-        let lock = DirLock::acquire(&path)?;
-        Self::check_format(&path)?;
+        let lock = Self::create_and_lock(&path)?;
 
         // A process may have been killed after committing a restore or a move to another community,
         // or during a backup. Install the committed state, and delete the leftover backups.
@@ -109,6 +133,25 @@ impl DataDir {
             path,
             lock,
         })
+    }
+
+    /// Locks the data directory `dir` and checks its format. Creates it if necessary, and gives a
+    /// new one a `.gitignore`, because it often lies in a bot's source tree.
+    pub(crate) fn create_and_lock(dir: &Path) -> Result<DirLock, Error> {
+        // A key alone does not show that the directory was used: an owner puts it there to rejoin.
+        let has = |name| dir.join(name).symlink_metadata().is_ok();
+        let was_used = has(STATE) || (has(KEY) && has(files::LOCK));
+
+        files::create_private_dir(dir).map_err(|error| files::error(dir, &error))?;
+        let lock = DirLock::acquire(dir)?;
+        Self::check_format(dir)?;
+
+        if !was_used && !has(".gitignore") {
+            // The bot also works without the file.
+            let path = dir.join(".gitignore");
+            let _ = files::write_new(&path, |file| file.write_all(GITIGNORE.as_bytes()));
+        }
+        Ok(lock)
     }
 
     /// Checks that this version can read the data directory `path`, if it has stored state. The

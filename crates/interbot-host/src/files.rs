@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind};
 
+/// The file that a [`DirLock`] locks.
+pub(crate) const LOCK: &str = "lock";
 /// How often, and at which interval, a lock is tried. A lock that was just released can still
 /// appear to be held: a child process that another thread spawns has copies of all open files until
 /// it has started.
@@ -27,7 +29,7 @@ impl DirLock {
         #[cfg(unix)]
         check_owner(dir)?;
 
-        let path = dir.join("lock");
+        let path = dir.join(LOCK);
         // The file stays after its lock is released, so its existence does not mean that it is in
         // use.
         let file = match create_private(&path) {
