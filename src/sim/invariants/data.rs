@@ -108,9 +108,6 @@ struct SlotHistory {
     writes: Vec<Write>,
     /// The writes that each bot knows, and that its next write supersedes.
     known: BTreeMap<usize, BTreeSet<usize>>,
-    /// The count of [`Network::disturbances`] when the slot was last checked, or `None` if it has
-    /// been written since. The slot need not be read again while the count stays the same.
-    checked: Option<u64>,
 }
 
 /// A request whose response tells the model something.
@@ -319,7 +316,6 @@ impl DataModel {
             superseded_by: Vec::new(),
             holders: BTreeSet::new(),
         });
-        history.checked = None;
         AwaitedResponse::Write(slot, id)
     }
 
@@ -335,7 +331,6 @@ impl DataModel {
                     && !self.removed.contains(&bot)
                 {
                     history.writes[id].holders.insert(bot);
-                    history.checked = None;
                 }
             }
             (AwaitedResponse::Read(slot), Response::Get(Some(entry))) => {
@@ -383,7 +378,7 @@ impl DataModel {
             && bots.iter().all(|bot| net.clocks(*bot).wall == wall)
     }
 
-    /// Reads every slot that may have changed on each of `bots`, and checks that one of the slot's
+    /// Reads every slot on each of `bots`, and checks that one of the slot's
     /// [candidates](SlotHistory::candidates) explains the result.
     pub(super) fn check_reads(
         &self,
@@ -404,11 +399,9 @@ impl DataModel {
         };
 
         for (slot, history) in &self.slots {
-            // Skip a slot that has passed this check, with no write or disturbance since. If no
-            // write is certain to be on a disk of this group, the group may read anything.
+            // If no write is certain to be on a disk of this group, the group may read anything.
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
-            let is_unchanged = history.checked == Some(net.disturbances().count());
-            if is_unchanged || !history.writes.iter().any(is_held) {
+            if !history.writes.iter().any(is_held) {
                 continue;
             }
 
@@ -456,13 +449,7 @@ impl DataModel {
             return;
         }
 
-        let disturbances = Some(net.disturbances().count());
         for history in self.slots.values_mut() {
-            if history.checked == disturbances {
-                continue;
-            }
-            history.checked = disturbances;
-
             // A write that one bot of a group holds is now known to all of them, and held by those
             // that have nothing left to store.
             for bots in groups {

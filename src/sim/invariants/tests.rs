@@ -719,6 +719,21 @@ fn lost_write_is_found() {
 }
 
 #[test]
+fn settled_value_that_vanishes_without_a_fault_is_found() {
+    expect(NoLostWrites, "reads nothing", async |sim, [ann, ..]| {
+        ann.map("facts").put("tea", &1).await.unwrap();
+        sim.settle().await;
+
+        // The checker does not see this deletion.
+        intercept(sim, is_request, |net| {
+            net.request(BotRef(ANN), api::Delete::new("facts", "tea"));
+            net.run_for(60 * SECOND);
+        });
+        sim.settle().await;
+    });
+}
+
+#[test]
 fn lost_blob_is_found() {
     expect(
         NoLostWrites,
