@@ -11,6 +11,7 @@
 //! | -------------------- | -------------------------------------------- | ------------------- |
 //! | `Idle`               | the timer, if queries are rate-limited       | `QueryScheduled`    |
 //! | `Idle`               | the timer: the first query is sent           | `AwaitingReports`   |
+//! | `QueryScheduled`     | the timer, if queries are rate-limited       | `QueryScheduled`    |
 //! | `QueryScheduled`     | the timer: a query is sent                   | `AwaitingReports`   |
 //! | `Awaiting*`          | the timer, or a report that decides          | `Syncing`           |
 //! | `Syncing`            | a neighbour is still fetching from this bot  | `AwaitingNeighbour` |
@@ -33,7 +34,8 @@
 //!
 //! An *outcome* comes from a session, from a matching STATUS, or from future entries that make a
 //! session pointless. `Stalled` and `AwaitingLink` are entered only in the first ten minutes of a
-//! round. Between rounds, outcomes are still recorded, and a postponed neighbour counts as untried.
+//! round. Between rounds, a postponed neighbour counts as untried, and every outcome or end of a
+//! session leads to `Tried`.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
