@@ -287,6 +287,16 @@ def test_former_member_returns(testbed):
     ann.expect_status(bob, "learner")
 
 
+@recipe("found a community after leaving, or after a failed application")
+def test_former_member_founds_only_in_a_new_directory(testbed):
+    _ann, bob = community(testbed, 2)
+    bob.run("leave --yes")
+    until(lambda: not bob.json("status")["is_member"])
+    bob.stop()
+    assert not Bot(testbed, bob.name, "create").json("status")["is_member"]
+    assert Bot(testbed, "new", "create").json("status")["is_member"]
+
+
 @recipe("A recovery has omitted a member")
 def test_omitted_member_returns_with_its_data(testbed):
     ann = Bot(testbed, "ann", "create")
