@@ -318,13 +318,8 @@ impl EntryStore {
 
         // A sync session that overfills an author's share can evict the hidden live entry before it
         // delivers that live entry's renewal. Only the marker that follows shows whether the live
-        // entry is gone, so the pin stays while that author's share is nearly full (E-10.4). The
-        // share is two quotas, and nearly full means above 1.75.
-        let is_overfull = |author: &BotId| {
-            let usage = self.index.total_usage(author);
-            usage.exceeds(self.policy.capacity().scaled(7, 4))
-        };
-        let pin_in_doubt = old_pin.filter(is_overfull);
+        // entry is gone, so the pin stays while that author's share is nearly full (E-10.4).
+        let pin_in_doubt = old_pin.filter(|author| self.is_crowded(author));
         let pinned_by = if may_be_pinned {
             hidden_author.or(pin_in_doubt)
         } else {
