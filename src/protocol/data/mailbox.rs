@@ -85,6 +85,8 @@ impl fmt::Display for MailId {
 struct SenderQueue {
     unmarked: BTreeSet<u128>,
     marked: BTreeSet<u128>,
+    /// The marked messages that are [absent](Mailbox::is_absent). They are not in `marked`.
+    absent: BTreeSet<u128>,
 }
 
 /// Tracks the direct messages for this bot, and deletes those of its own that have been processed.
@@ -138,13 +140,19 @@ impl Mailbox {
         mailbox
     }
 
-    /// Loads the stored `marks`, and deletes those that are damaged or whose message is gone.
+    /// Loads the stored `marks`, and deletes those that are damaged or no longer needed.
     fn restore_marks(&mut self, now: Now, replica: &Replica, marks: Vec<(Bytes, Bytes)>) {
         for (key, value) in marks {
             match storage::decode_item_as::<MailId>(&self.local_id, &key, &value) {
                 Ok(id) if self.message(now, replica, id).is_some() => {
                     let queue = self.senders.entry(id.peer).or_default();
                     queue.marked.insert(id.number);
+                }
+                // The bot may have stopped between an eviction and the arrival of the renewal.
+                Ok(id)
+                    if self.is_absent(now, replica, id) && replica.store().is_crowded(&id.peer) =>
+                {
+                    self.keep_mark_of_absent(replica, id);
                 }
                 // Damage is not fatal here: at worst, the message is delivered again.
                 _ => self.delete_mark(key),
@@ -238,7 +246,7 @@ impl Mailbox {
         Some(sender)
     }
 
-    /// Iterates over the members that have messages for this bot.
+    /// Iterates over the members that may have messages for this bot.
     pub(crate) fn senders(&self) -> impl Iterator<Item = BotId> {
         self.senders.keys().copied()
     }
@@ -271,9 +279,23 @@ impl Mailbox {
         provenance.entries.into_iter().next()
     }
 
-    /// Marks a message for this bot as processed. Does nothing if it is marked already or is
-    /// not in the store.
+    /// Returns `true` if the store has no entry for a message, not even a deleted or expired one.
+    /// Such a message can return: a sync may evict it before it brings its renewal (E-4.2).
+    fn is_absent(&self, now: Now, replica: &Replica, id: MailId) -> bool {
+        let key = id.reversed(self.local_id).key();
+        let store = replica.store();
+        let provenance = store.provenance(now.wall, Namespace::MAIL, Some(&id.peer), &key);
+        provenance.is_none()
+    }
+
+    /// Marks a message for this bot as processed, unless it is deleted or has expired.
     pub(crate) fn acknowledge(&mut self, now: Now, replica: &mut Replica, id: MailId) {
+        if self.is_absent(now, replica, id) {
+            self.store_mark(id);
+            self.keep_mark_of_absent(replica, id);
+            return;
+        }
+
         self.mark(id);
         self.update_acknowledgement(now, replica, id.peer, MAX_LISTED - 1);
     }
@@ -283,9 +305,25 @@ impl Mailbox {
             && queue.unmarked.remove(&id.number)
         {
             queue.marked.insert(id.number);
-            let key = mark_key(id);
-            let value = storage::encode_item(&self.local_id, &key, &id.encoded());
-            self.writes.push(StorageItem { key, value });
+            self.store_mark(id);
+        }
+    }
+
+    fn store_mark(&mut self, id: MailId) {
+        let key = mark_key(id);
+        let value = storage::encode_item(&self.local_id, &key, &id.encoded());
+        self.writes.push(StorageItem { key, value });
+    }
+
+    /// Keeps a stored mark for its message's return. An honest sender has at most a quota of
+    /// messages, so the oldest mark beyond that is deleted.
+    fn keep_mark_of_absent(&mut self, replica: &Replica, id: MailId) {
+        let absent = &mut self.senders.entry(id.peer).or_default().absent;
+        absent.insert(id.number);
+        if absent.len() as u64 > replica.policy().capacity().max_entries
+            && let Some(number) = absent.pop_first()
+        {
+            self.delete_mark(mark_key(MailId { number, ..id }));
         }
     }
 
@@ -297,17 +335,24 @@ impl Mailbox {
         });
     }
 
-    /// Adds a message for this bot to the index, or removes it and its mark if it is gone.
+    /// Adds a message for this bot to the index, or removes it if it is gone. Its mark goes too,
+    /// unless the message can return.
     fn index(&mut self, now: Now, replica: &Replica, id: MailId) {
         let exists = self.message(now, replica, id).is_some();
         let queue = self.senders.entry(id.peer).or_default();
+        if queue.absent.remove(&id.number) {
+            queue.marked.insert(id.number);
+        }
+
         if !exists {
             queue.unmarked.remove(&id.number);
             let was_marked = queue.marked.remove(&id.number);
-            if queue.unmarked.is_empty() && queue.marked.is_empty() {
+            if queue.unmarked.is_empty() && queue.marked.is_empty() && queue.absent.is_empty() {
                 self.senders.remove(&id.peer);
             }
-            if was_marked {
+            if was_marked && self.is_absent(now, replica, id) {
+                self.keep_mark_of_absent(replica, id);
+            } else if was_marked {
                 self.delete_mark(mark_key(id));
             }
         } else if !queue.marked.contains(&id.number) {
@@ -336,7 +381,7 @@ impl Mailbox {
             return;
         };
         let listed = self.own_acknowledgement(now, replica, sender);
-        // A mark is removed with its message, so a listed message that is still marked has not been
+        // A deleted message leaves `marked`, so a listed message that is still in it has not been
         // deleted yet.
         let awaiting_deletion = marked.intersection(&listed).count();
         let is_complete = awaiting_deletion == marked.len();

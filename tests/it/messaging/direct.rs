@@ -5,7 +5,7 @@ use interbot::client::Subscription;
 use interbot::internal::protocol::data::mailbox::{MAX_UNACKNOWLEDGED, MailId};
 use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::prelude::*;
-use interbot::sim::{Attack, BotRef, Network, Sim};
+use interbot::sim::{Attack, BotRef, Network, PathConfig, Sim};
 
 use super::{MINUTE, SECOND};
 
@@ -190,25 +190,27 @@ fn message_from_a_slow_clock_is_delivered() {
 }
 
 #[test]
-fn collection_repeats_acknowledged_messages_only_at_a_reader_that_was_away() {
+fn eviction_repeats_no_acknowledged_message() {
     use api::InvitedRole::{Learner, Reader};
-    const QUOTA: u64 = 60;
-    for (role, is_away) in [(Reader, true), (Reader, false), (Learner, true)] {
+    const QUOTA: u64 = 300;
+    // Bob can list no message as a reader or with a full quota, and otherwise only 64.
+    for (role, own_entries) in [(Reader, 0), (Learner, QUOTA), (Learner, 0)] {
         Sim::run(1, async |sim| {
             let mut rules = api::Rules::default();
             rules.max_entries = QUOTA;
             sim.set_rules(rules);
             let ann = sim.create("ann").await;
             let invitation = ann.invite_as(role).await.expect("ann can invite");
-            let mut bob = sim.join("bob", invitation).await;
+            let bob = sim.join("bob", invitation).await;
             bob.ready().await.expect("bob is admitted");
-            for number in 0..20 {
+            for key in (0..own_entries).map(|key| key.to_string()) {
+                bob.map("own").put(&key, &true).await.expect("it fits");
+            }
+            for number in 0..100 {
                 send(&ann, "bob", &number.to_string()).await;
             }
-            let first = receive(&sim, &mut bob.inbox()).await;
-            assert_eq!(first.len(), 20);
-            acknowledge_all(&bob, &first).await;
-            let leave_tombstones = async |keys: std::ops::Range<u64>| {
+            let messages = receive(&sim, &mut bob.inbox()).await;
+            let leave_tombstones = async |ann: &Bot, keys: std::ops::Range<u64>| {
                 for key in keys.map(|key| key.to_string()) {
                     ann.map("facts")
                         .put(&key, &true)
@@ -221,31 +223,50 @@ fn collection_repeats_acknowledged_messages_only_at_a_reader_that_was_away() {
                     sim.sleep(SECOND / 4).await;
                 }
             };
-            leave_tombstones(0..80).await;
-            if is_away {
-                sim.stop(&bob).await;
-            }
-            leave_tombstones(80..200).await;
-            if is_away {
-                bob = sim.restart(&bob).await;
-            }
-            sim.sleep(MINUTE).await;
+            leave_tombstones(&ann, 0..400).await;
+            sim.stop(&ann).await;
+            acknowledge_all(&bob, &messages[36..]).await;
+            acknowledge_all(&bob, &messages[10..36]).await; // These no longer fit into the list.
+            sim.stop(&bob).await;
 
-            let again = receive(&sim, &mut bob.inbox()).await;
-            assert_eq!(
-                !again.is_empty(),
-                role == Reader && is_away,
-                "{role:?} {is_away}"
-            );
-            assert!(
-                again
-                    .iter()
-                    .all(|one| first.iter().any(|old| old.id == one.id))
-            );
-            acknowledge_all(&bob, &again).await;
-            assert!(bodies(&sim, &bob).await.is_empty());
+            // Ann collects garbage, and so renews her messages.
+            let ann = sim.restart(&ann).await;
+            leave_tombstones(&ann, 400..900).await;
+
+            // Bob's sync evicts them. Before their renewals arrive, he acknowledges the remaining
+            // ones, and restarts.
+            let mut slow = PathConfig::default();
+            slow.bytes_per_second = Some(20_000);
+            sim.with_network(|net| net.set_default_path(slow));
+            let bob = sim.restart(&bob).await;
+            let evicted = sim.timeout(MINUTE, async {
+                while stored(&sim, 1)[0] == messages.len() {
+                    sim.sleep(SECOND / 100).await;
+                }
+            });
+            evicted.await.expect("the sync evicts a message");
+            acknowledge_all(&bob, &messages[..10]).await;
+            let bob = sim.restart(&bob).await;
+            sim.settle().await;
+            assert_eq!(bodies(&sim, &bob).await, [""; 0], "{role:?} {own_entries}");
         });
     }
+}
+
+#[test]
+fn marks_of_absent_messages_are_limited_to_a_quota() {
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = 60;
+        sim.set_rules(rules);
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let peer = ann.id();
+        for number in 0..200 {
+            let request = api::Acknowledge::new(MailId { peer, number }.key());
+            bob.request(request).await.expect("the id is valid");
+        }
+        assert_eq!(marks(&sim, 1), 60);
+    });
 }
 
 #[test]

@@ -1023,9 +1023,8 @@ class Api:
 
         Delivery is at least once: each new subscription starts with the unacknowledged
         messages. No other member has to be online. While 100 messages of one sender are
-        unacknowledged, its further ones wait. A bot that was restored from a backup, or a
-        reader that was away or cut off, can receive acknowledged messages again, with the
-        same ids.
+        unacknowledged, its further ones wait. A bot that was restored from a backup can
+        receive acknowledged messages again, with the same ids.
         """
         reply: Subscription[types.Event] = self._client.subscribe(
             "inbox",
