@@ -205,22 +205,6 @@ REFUSED_RUN = added(
 TWO_WINNERS = {"calm_lost": claim(226, "b", "b")}
 
 # The violated property, and the changes that violate it.
-EARLY_FLOOD = added(fault("full_quota_all", 40, 50, "a"))
-READER_IS_AWAY = added(fault("long_absence", 300, 540, "r"))
-
-
-def repeated_at_reader(phase, time):
-    """Makes the reader the recipient of a phase's message, which it receives again at `time`."""
-    number = VALID[f"{phase}_send"]["time"]
-    return (
-        changed("calm", bots=["a", "b", "r"])
-        | changed(f"{phase}_send", to="r")
-        | changed(f"{phase}_received", bot="r")
-        | changed(f"{phase}_acknowledge", bot="r")
-        | added(received(time, number) | {"bot": "r"}, delivered(224) | {"bot": "r"})
-    )
-
-
 PLANTED = [
     # Values and expiry.
     ("scan_matches_get", changed("final_a", scanned={}) | changed("snapshot_a", scanned={})),
@@ -321,12 +305,6 @@ PLANTED = [
         added(received(50), request("acknowledge", 51, "b", body=value(30))),
     ),
     ("acknowledged_message_is_gone", added(received(60), fault("full_quota_all", 40, 50, "a"))),
-    ("acknowledged_message_is_gone", repeated_at_reader("calm", 600) | EARLY_FLOOD),
-    ("acknowledged_message_is_gone", repeated_at_reader("calm", 600) | READER_IS_AWAY),
-    (
-        "acknowledged_message_is_gone",
-        added(received(600, 230), fault("long_absence", 300, 540, "b")) | EARLY_FLOOD,
-    ),
     (
         "expired_message_is_gone",
         changed("storm_send", lifetime=5) | added(received(50)) | removed("storm_acknowledge"),
@@ -442,12 +420,6 @@ ALLOWED = {
     "restored bot receives a post again": added(delivered(24, 70)) | restored("b"),
     "restored bot receives a message again": added(received(70)) | restored("b"),
     "restored bot runs a call again": added(event("ran", 70, "b", tag=25)) | restored("b"),
-    "reader receives a message again after a flood": (
-        repeated_at_reader("storm", 60) | EARLY_FLOOD
-    ),
-    "reader was away while a full sender wrote": (
-        repeated_at_reader("calm", 600) | EARLY_FLOOD | READER_IS_AWAY
-    ),
     "message expires unread": (
         changed("storm_send", lifetime=5) | removed("storm_received", "storm_acknowledge")
     ),

@@ -33,8 +33,6 @@ STORAGE_TIME = 30
 # In seconds. Without agreement, a claim takes the whole bidding window. A link that has opened
 # during a fault keeps that window at up to 3 s.
 MIN_BIDDING_WINDOW, MAX_CLAIM_TIME = 0.6, 4.4
-# The requests that can add to a bot's entries.
-WRITES = ["put", "put_batch", "delete", "increment", "send", "acknowledge"]
 
 
 def number(record: Record) -> int:
@@ -177,7 +175,6 @@ def messages(history: History) -> Violations:
         for done in confirmed(earlier)[-1:]:
             if (
                 done["end"] < time
-                and not (bot in readers(history) and may_miss_collection(history, message, time))
                 and not has_lost_state(history, bot, done["time"], time)
                 and not overlapping(of(bot, history["clock"]), done["time"], time)
             ):
@@ -188,20 +185,6 @@ def messages(history: History) -> Violations:
             is_due = message["time"] + message["lifetime"] > final["time"]
             if is_due and is_kept(history, message) and not acknowledgements[message["body"][0]]:
                 yield "message_at_least_once", message
-
-
-def may_miss_collection(history: History, message: Record, until: float) -> bool:
-    """Returns whether the sender may have collected garbage without the recipient following it.
-
-    A collection is not recorded. It can happen at any write once the sender has 1.75 quotas of
-    entries, since it drops only a quarter of a quota at a time (E-10.2).
-    """
-    sender, since = message["bot"], message["time"]
-    writes = [r for kind in WRITES for r in overlapping(of(sender, history[kind]), 0, until)]
-    entries = sum(write.get("written", 1) for write in attempted(writes))
-    is_flooded = bool(faults(history, sender, 0, until, "full_quota_all"))
-    is_full = is_flooded or entries > 1.75 * history["quota"][0]["entries"]
-    return is_full and not is_calm(history, [sender, message["to"]], since, until)
 
 
 def message_delivery(history: History) -> Violations:
