@@ -1239,6 +1239,42 @@ fn round_queries_again_before_the_next_session_if_one_has_delivered_entries() {
     }
 }
 
+/// Returns a bot in its first round, whose root Bob and member 3 have confirmed.
+fn confirmed_without_ann() -> Bot {
+    let mut bot = Bot::linked();
+    bot.replica.handle_link_up(bot.now, LinkId(3), id(3));
+    let status = DataMessage::Status(bot.summary());
+    // The first STATUS only starts the round.
+    for link in [BOB, BOB, LinkId(3)] {
+        bot.receive(link, status.clone()).unwrap();
+    }
+    bot
+}
+
+///
+#[test]
+fn confirmed_round_does_not_skip_a_neighbour_with_another_root() {
+    let mut bot = confirmed_without_ann();
+    // Ann's root arrives just as the wait for the reports ends.
+    bot.now = now(5_000);
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    assert_eq!(bot.replica.state(), SyncState::Fetching { from: id(1) });
+}
+
+///
+#[test]
+fn round_returns_to_a_neighbour_that_reconnects_with_more_entries() {
+    let mut bot = confirmed_without_ann();
+    let matching = DataMessage::Status(bot.summary());
+    bot.receive(ANN, matching).unwrap();
+
+    bot.replica.handle_link_down(bot.now, ANN);
+    bot.replica.handle_link_up(bot.now, ANN, id(1));
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    bot.wait_until(5_000);
+    assert_eq!(bot.replica.state(), SyncState::Fetching { from: id(1) });
+}
+
 #[test]
 fn round_that_has_merged_nothing_reports_only_the_state() {
     let mut bot = Bot::linked();
