@@ -253,7 +253,8 @@ api_types! {
         /// The bot is checking that it now has all entries.
         Confirming,
         /// Other members have confirmed that this bot had their data when it entered this phase,
-        /// apart from the writes of the last few seconds before it asked.
+        /// apart from the writes of the last few seconds before it asked. With a wrong clock at any
+        /// member, older writes can be missing too.
         ///
         /// Later writes, and those of a member that returns, may be on their way. This does not
         /// show that the others have this bot's writes; `replicate_data` does.

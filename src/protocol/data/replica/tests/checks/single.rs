@@ -1275,6 +1275,22 @@ fn round_returns_to_a_neighbour_that_reconnects_with_more_entries() {
     assert_eq!(bot.replica.state(), SyncState::Fetching { from: id(1) });
 }
 
+/// The limit that follows R-16.
+#[test]
+fn neighbour_with_a_slow_clock_confirms_a_bot_that_lacks_its_entries() {
+    let mut bot = confirmed_without_ann();
+    // Ann's clock is 400 s slow. Her entries are recent, so the root that she announces is empty.
+    let summary = RootSummary {
+        as_of: watermark::max_as_of(UnixMillis(START - 400_000)),
+        entries: 100,
+        ..bot.summary()
+    };
+    bot.receive(ANN, DataMessage::Status(summary)).unwrap();
+    bot.wait_until(5_000);
+    let confirmed_by_all = SyncState::Synchronised { confirmations: 3 };
+    assert_eq!(bot.replica.state(), confirmed_by_all);
+}
+
 #[test]
 fn round_that_has_merged_nothing_reports_only_the_state() {
     let mut bot = Bot::linked();
