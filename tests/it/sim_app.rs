@@ -366,13 +366,33 @@ fn script_settles_after_a_write_with_a_fast_clock() {
         {"after_ms": 0, "bot": 1, "do": {"fault": {"set_clock_offset": {"seconds": 2734}}}},
         {"after_ms": 22, "bot": 1, "do": {"run": "d"}},
     ]});
-    let script: interbot::sim::Script<String> = serde_json::from_value(script).unwrap();
+    let script: Script<String> = serde_json::from_value(script).unwrap();
     Sim::run(script.seed, async |sim| {
         sim.community(["ann", "bob", "cat"]).await;
         sim.play(&script, async |bot, key| put(&bot, &key).await)
             .await;
         assert_eq!(keys(&sim.bot("cat")).await.len(), 1);
     });
+}
+
+async fn play_with_invited_bots(sim: &Sim, script: &Script<String>) {
+    let ann = sim.create("ann").await;
+    for name in ["bob", "cat"] {
+        let bot = sim.join(name, ann.invite().await.unwrap()).await;
+        bot.ready().await.unwrap();
+    }
+    sim.play(script, async |bot, key| put(&bot, &key).await)
+        .await;
+}
+
+#[test]
+fn scripts_that_have_failed_in_the_past_pass() {
+    for json in include_str!("sim_app_regressions.jsonl").lines() {
+        let script: Script<String> = serde_json::from_str(json).unwrap();
+        Sim::run(script.seed, async |sim| {
+            play_with_invited_bots(&sim, &script).await;
+        });
+    }
 }
 
 proptest! {
@@ -383,12 +403,6 @@ proptest! {
     fn invited_bots_pass_the_invariants_under_any_faults(
         script in strategies::script_with_faults(3, "[a-e]", strategies::any_fault()),
     ) {
-        Sim::try_run(script.seed, async |sim| {
-            let ann = sim.create("ann").await;
-            for name in ["bob", "cat"] {
-                sim.join(name, ann.invite().await.unwrap()).await.ready().await.unwrap();
-            }
-            sim.play(&script, async |bot, key| put(&bot, &key).await).await;
-        })?;
+        Sim::try_run(script.seed, async |sim| play_with_invited_bots(&sim, &script).await)?;
     }
 }
