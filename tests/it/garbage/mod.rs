@@ -9,7 +9,7 @@ use std::time::Duration;
 use interbot::UnixMillis;
 use interbot::api::{self, ErrorKind, InvitedRole, ProposedChange, Rules};
 use interbot::client::Bot;
-use interbot::sim::Sim;
+use interbot::sim::{PathConfig, Sim};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -86,6 +86,15 @@ async fn delete_facts(bot: &Bot, count: usize) {
 async fn count_facts(bot: &Bot) -> usize {
     let scan = api::Scan::new("facts");
     bot.request(scan).await.unwrap().items.len()
+}
+
+/// Adds a spare entry to the bot's share for each key.
+async fn leave_tombstones(sim: &Sim, bot: &Bot, keys: std::ops::Range<u64>) {
+    for key in keys.map(|key| key.to_string()) {
+        bot.map("scratch").put(&key, &true).await.unwrap();
+        bot.map::<bool>("scratch").delete(&key).await.unwrap();
+        sim.sleep(SECOND / 4).await;
+    }
 }
 
 #[test]
@@ -291,4 +300,42 @@ fn late_write_takes_effect_only_if_the_later_deletion_has_been_collected() {
             assert_eq!(count_facts(&ann).await, facts, "after {days} days");
         });
     }
+}
+
+/// E-9.3
+#[test]
+fn interrupted_sync_that_evicts_deleted_values_converges_and_revives_none() {
+    Sim::run(1, async |sim| {
+        let (ann, [bob]) = community(&sim, rules(300), ["bob"]).await;
+        put_facts(&ann, 20, None).await;
+        leave_tombstones(&sim, &ann, 0..490).await;
+        sim.partition([&bob], []);
+        delete_facts(&bob, 20).await;
+        // Ann renews her values, and adds so many entries that Bob will evict the originals.
+        leave_tombstones(&sim, &ann, 490..1_000).await;
+        sim.sleep(5 * MINUTE).await;
+
+        let mut slow = PathConfig::default();
+        slow.bytes_per_second = Some(20_000);
+        sim.with_network(|net| net.set_default_path(slow));
+        sim.heal();
+
+        // The link breaks as soon as the first entries have reached Bob.
+        let data = async |bot: &Bot| bot.status().await.unwrap().data;
+        let old_root = data(&bob).await.root;
+        let arrival = sim.timeout(5 * MINUTE, async {
+            while data(&bob).await.root == old_root {
+                sim.sleep(SECOND / 100).await;
+            }
+        });
+        arrival.await.expect("the bots sync");
+        assert_ne!(data(&ann).await.root, data(&bob).await.root);
+        sim.reset_connections(&bob);
+        sim.settle().await;
+        assert_eq!(data(&ann).await.root, data(&bob).await.root);
+
+        // Bob needs room, and collects all the deletions that he considers spare.
+        leave_tombstones(&sim, &bob, 1_000..1_600).await;
+        assert_eq!(count_facts(&bob).await, 0);
+    });
 }

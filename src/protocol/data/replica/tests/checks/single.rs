@@ -560,6 +560,27 @@ fn uploaded_markers_wait_for_the_end_of_the_upload() {
     assert!(bot.has(&later));
 }
 
+/// E-9.3
+#[test]
+fn marker_does_not_overtake_the_renewal_of_an_evicted_entry() {
+    for deliver in [upload, push_of] {
+        let mut bot = Bot::linked();
+        let mut policy = policy(4);
+        policy.quota.max_entries = 1;
+        bot.replica.set_policy(bot.now, policy);
+        for signed in [note("a"), entry(3, 2, "b", b""), entry(3, 3, "c", b"")] {
+            bot.receive(ANN, upload(&signed)).unwrap();
+        }
+        assert!(!bot.has(&note("a")), "only two entries fit");
+
+        let _ = bot.receive(ANN, deliver(&marker(5, 1)));
+        assert!(!bot.has(&marker(5, 1)));
+
+        bot.fetch(&[entry(3, 4, "a", b""), marker(5, 1)]);
+        assert!(bot.has(&entry(3, 4, "a", b"")) && bot.has(&marker(5, 1)));
+    }
+}
+
 #[test]
 fn forged_marker_is_a_violation_when_it_is_released() {
     let mut bot = Bot::linked();
