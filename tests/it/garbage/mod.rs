@@ -302,6 +302,31 @@ fn late_write_takes_effect_only_if_the_later_deletion_has_been_collected() {
     }
 }
 
+/// The same limit, for a write that Ann has seen, but not yet stored.
+#[test]
+fn deletion_is_collected_for_room_only_if_a_crash_has_lost_the_value() {
+    for (time_to_store, facts) in [(MINUTE, 0), (SECOND / 2, 1)] {
+        Sim::run(1, async |sim| {
+            let (ann, [bob]) = community(&sim, rules(50), ["bob"]).await;
+            put_facts(&bob, 1, None).await;
+            sim.sleep(time_to_store).await;
+            assert_eq!(count_facts(&ann).await, 1);
+            sim.crash(&ann);
+            sim.crash(&bob);
+
+            let ann = sim.restart(&ann).await;
+            put_facts(&ann, 1, None).await;
+            delete_facts(&ann, 1).await;
+            let bob = sim.restart(&bob).await;
+            sim.settle().await;
+            assert_eq!(count_facts(&bob).await, 0);
+
+            leave_tombstones(&sim, &ann, 0..100).await;
+            assert_eq!(count_facts(&bob).await, facts, "{time_to_store:?}");
+        });
+    }
+}
+
 /// E-9.3
 #[test]
 fn interrupted_sync_that_evicts_deleted_values_converges_and_revives_none() {

@@ -172,6 +172,7 @@ def leaves_without_post(time):
 OLD_VALUE = state({"k": value(1)})
 REPLICATED = added(event("changed", 4, key="k", value=value(2)))
 DELETED = added(request("delete", 10, key="k", result=True))
+LOST_BEFORE_DELETION = DELETED | REPLICATED | exited("a", 5, -9)
 # The put of `b` is binding because `a` has it, but its deletion is not.
 OWN_PUT_DELETED = (
     OLD_VALUE | restored("b") | REPLICATED | added(request("delete", 10, "b", key="k", result=True))
@@ -219,6 +220,12 @@ PLANTED = [
     ("confirmed_put_survives", state({"k": None})),
     ("confirmed_put_survives", state({"lasting": None}) | clock(60 * DAY, 50, 70)),
     ("deleted_stays_deleted", DELETED | REPLICATED),
+    ("deleted_stays_deleted", DELETED | REPLICATED | exited("a", 5, 0)),
+    ("deleted_stays_deleted", DELETED | REPLICATED | exited("a", 15, -9)),
+    (
+        "deleted_stays_deleted",
+        LOST_BEFORE_DELETION | added(event("snapshot", 8, scanned={"k": value(2)})),
+    ),
     ("deleted_stays_deleted", DELETED | removed("flood")),
     ("deleted_stays_deleted", added(request("get", 50, key="storm-key", result=value(20)))),
     ("read_your_writes", changed("storm_get", result=None)),
@@ -393,6 +400,7 @@ ALLOWED = {
     "slightly fast clock wins": OLD_VALUE | clock(30, 0, 2),
     "write is dated anew after a fast clock": OLD_VALUE | clock(HOUR, 0, 10),
     "late write outlasts a dropped deletion": DELETED,
+    "write that a crash has lost outlasts a dropped deletion": LOST_BEFORE_DELETION,
     "late write outlasts a put whose author has dropped its deletion": (
         OWN_PUT_DELETED | changed("flood", bot="b")
     ),
