@@ -49,12 +49,14 @@ request_types! {
     ///
     /// Delivery is at least once: each new subscription starts with the unacknowledged messages.
     /// No other member has to be online. While 100 messages of one sender are unacknowledged, its
-    /// further ones wait. A bot that was restored from a backup can receive acknowledged messages
-    /// again, with the same ids.
+    /// further ones wait. A bot that was restored from a backup, or restarts while it catches up,
+    /// can receive acknowledged messages again, with the same ids.
     #[derive(Default)]
     pub struct Inbox {}
 
     /// Confirms that a direct message was processed, so that it is deleted and not delivered again.
+    ///
+    /// Acknowledging an id before its message has arrived can suppress that message.
     pub struct Acknowledge {
         /// The id of the message.
         pub message: String,
