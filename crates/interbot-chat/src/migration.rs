@@ -17,7 +17,7 @@ pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static st
          takes its data along. As a reader it takes none; its old state stays on disk for \
          `interbot export`."
     } else {
-        "This bot applies now, and leaves this community once it is admitted; `interbot stop` \
+        "This bot applies now, and leaves this community once it is admitted; restarting the bot \
          cancels that. It takes no data along unless it is the only member by then. So if all \
          members move, the last takes the data along. Otherwise use `interbot export` in a shell; \
          see `interbot help migrate`."
