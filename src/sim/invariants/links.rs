@@ -12,6 +12,7 @@ use crate::identity::BotId;
 use crate::node::{Event, LinkId};
 use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::link::LinkKind;
+use crate::protocol::membership::MembershipEvent;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::Instant;
@@ -27,6 +28,8 @@ struct ObservedLink {
     /// The same instant on the host's clock.
     opened_at_local: Instant,
     posts: u64,
+    /// `false` once either end has been removed. The link stays open for a few seconds (M-48).
+    is_member_link: bool,
 }
 
 /// The links of one run of a bot.
@@ -34,6 +37,13 @@ struct BotLinks {
     rate: Rate,
     open: BTreeMap<LinkId, ObservedLink>,
     closed: BTreeSet<LinkId>,
+}
+
+impl BotLinks {
+    fn member_link(&self, peer: &BotId) -> Option<&ObservedLink> {
+        let mut open = self.open.values();
+        open.find(|link| link.is_member_link && link.peer == *peer)
+    }
 }
 
 #[derive(Default)]
@@ -70,7 +80,7 @@ impl LinkModel {
         let inconsistent = |message| Invariant::LinkConsistency.violated(bot, message);
         match event {
             // A link id is used only once in a run. This and the check of `LinkDown` apply to links
-            // of every kind, while `open` has only member links.
+            // of every kind, while `open` has only those that opened as member links.
             Event::LinkUp { link, .. } if links.closed.contains(link) => {
                 return inconsistent(format!("opened {link:?} after closing it"));
             }
@@ -80,7 +90,7 @@ impl LinkModel {
                 kind: LinkKind::Member,
                 ..
             } => {
-                if links.open.values().any(|other| other.peer == *peer) {
+                if links.member_link(peer).is_some() {
                     return inconsistent(format!("opened a second link with {peer:?}"));
                 }
                 let state = ObservedLink {
@@ -88,6 +98,7 @@ impl LinkModel {
                     opened_at: net.now(),
                     opened_at_local: net.local_time(bot),
                     posts: 0,
+                    is_member_link: true,
                 };
                 links.open.insert(*link, state);
             }
@@ -95,6 +106,16 @@ impl LinkModel {
                 links.open.remove(link);
                 if !links.closed.insert(*link) {
                     return inconsistent(format!("closed {link:?} twice"));
+                }
+            }
+            Event::Membership(event) => {
+                if let MembershipEvent::MemberChanged { member, status, .. } = **event
+                    && status.is_none()
+                {
+                    let is_self = member == net.id(BotRef(bot));
+                    for link in links.open.values_mut() {
+                        link.is_member_link &= !is_self && link.peer != member;
+                    }
                 }
             }
             // A post is delivered only once the bot has durably recorded its position in its
@@ -114,8 +135,7 @@ impl LinkModel {
     pub(super) fn linked_since(&self, net: &Network, one: usize, other: usize) -> Option<Instant> {
         let since = |bot: usize, peer: usize| {
             let peer = net.id(BotRef(peer));
-            let mut open = self.bots.get(&bot)?.open.values();
-            Some(open.find(|link| link.peer == peer)?.opened_at)
+            Some(self.bots.get(&bot)?.member_link(&peer)?.opened_at)
         };
         Some(since(one, other)?.max(since(other, one)?))
     }
