@@ -58,6 +58,12 @@ impl Heads {
                 head: RawHead(*latest.as_bytes()),
             };
             self.send(link, HeadMessage::Heads([relayed].into()));
+
+            // The peer may merely have been behind. That run is then the present one, and no
+            // takeover follows. The peer will not relay the HEAD back, so ask for it.
+            if let Some(index) = self.table.index_of(member) {
+                self.schedule_retry(link, index);
+            }
         }
     }
 }
