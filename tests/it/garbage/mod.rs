@@ -302,9 +302,9 @@ fn late_write_takes_effect_only_if_the_later_deletion_has_been_collected() {
     }
 }
 
-/// The same limit, for a write that Ann has seen, but not yet stored.
+/// The first of the "Limits of garbage collection", for a write that Ann has seen but not stored.
 #[test]
-fn deletion_is_collected_for_room_only_if_a_crash_has_lost_the_value() {
+fn value_that_a_crash_has_lost_before_its_deletion_returns_when_room_is_needed() {
     for (time_to_store, facts) in [(MINUTE, 0), (SECOND / 2, 1)] {
         Sim::run(1, async |sim| {
             let (ann, [bob]) = community(&sim, rules(50), ["bob"]).await;
@@ -314,6 +314,7 @@ fn deletion_is_collected_for_room_only_if_a_crash_has_lost_the_value() {
             sim.crash(&ann);
             sim.crash(&bob);
 
+            // Ann writes the key first, because deleting an absent one has no effect.
             let ann = sim.restart(&ann).await;
             put_facts(&ann, 1, None).await;
             delete_facts(&ann, 1).await;

@@ -161,7 +161,12 @@ fn greatest_incarnation_of_a_member_is_stored_once_and_shown_to_it_after_a_crash
     receive(&mut heads, 0, 1, &[plain_head(3, 2, 1)]).unwrap();
     assert_eq!(drain(&mut heads).0, [(1, reminder.clone())]);
 
-    heads.handle_link_up(now(0), LinkId(3), id(3));
+    // The neighbour may only have been behind, so the bot asks which HEAD it has now.
+    heads.handle_timeout(now(2_000));
+    let request = HeadMessage::GetHeads(vec![id(3)]);
+    assert!(drain(&mut heads).0.contains(&(1, request)));
+
+    heads.handle_link_up(now(2_000), LinkId(3), id(3));
     assert!(drain(&mut heads).0.contains(&(3, reminder)));
 }
 

@@ -563,7 +563,8 @@ fn uploaded_markers_wait_for_the_end_of_the_upload() {
 /// E-9.3
 #[test]
 fn marker_does_not_overtake_the_renewal_of_an_evicted_entry() {
-    for deliver in [upload, push_of] {
+    let early = marker(5, 1);
+    for (message, result) in [(upload(&early), Ok(())), (push_of(&early), DROPPED)] {
         let mut bot = Bot::linked();
         let mut policy = policy(4);
         policy.quota.max_entries = 1;
@@ -573,11 +574,11 @@ fn marker_does_not_overtake_the_renewal_of_an_evicted_entry() {
         }
         assert!(!bot.has(&note("a")), "only two entries fit");
 
-        let _ = bot.receive(ANN, deliver(&marker(5, 1)));
-        assert!(!bot.has(&marker(5, 1)));
+        assert_eq!(bot.receive(ANN, message), result);
+        assert!(!bot.has(&early));
 
-        bot.fetch(&[entry(3, 4, "a", b""), marker(5, 1)]);
-        assert!(bot.has(&entry(3, 4, "a", b"")) && bot.has(&marker(5, 1)));
+        bot.fetch(&[entry(3, 4, "a", b""), early.clone()]);
+        assert!(bot.has(&entry(3, 4, "a", b"")) && bot.has(&early));
     }
 }
 
