@@ -46,7 +46,7 @@ impl Heads {
     }
 
     /// Sends the remembered HEAD of `member` on `link`, if the member's HEAD in the table has a
-    /// smaller incarnation.
+    /// smaller incarnation, and requests the peer's a little later.
     pub(super) fn report_later_run(&mut self, link: LinkId, member: &BotId) {
         if let (Some(latest), Some(current)) = (self.latest_runs.get(member), self.get(member))
             && incarnation(latest) > incarnation(&current.head)
@@ -59,8 +59,8 @@ impl Heads {
             };
             self.send(link, HeadMessage::Heads([relayed].into()));
 
-            // The peer may merely have been behind. That run is then the present one, and no
-            // takeover follows. The peer will not relay the HEAD back, so ask for it.
+            // The peer may merely have been behind. The remembered HEAD is then current, and the
+            // peer will not relay it back. Otherwise the delay leaves time for the takeover.
             if let Some(index) = self.table.index_of(member) {
                 self.schedule_retry(link, index);
             }
