@@ -378,8 +378,10 @@ fn script_settles_after_a_write_with_a_fast_clock() {
 async fn play_with_invited_bots(sim: &Sim, script: &Script<String>) {
     let ann = sim.create("ann").await;
     for name in ["bob", "cat"] {
-        let bot = sim.join(name, ann.invite().await.unwrap()).await;
-        bot.ready().await.unwrap();
+        let bot = sim
+            .join(name, ann.invite().await.expect("ann can invite"))
+            .await;
+        bot.ready().await.expect("the bot is admitted");
     }
     sim.play(script, async |bot, key| put(&bot, &key).await)
         .await;
