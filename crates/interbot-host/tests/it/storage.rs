@@ -94,7 +94,8 @@ async fn lone_bot_whose_owner_gives_up_the_data_keeps_its_membership() {
         fs::rename(&file, file.with_extension("damaged")).unwrap();
         let ann = start(dirs.bot("ann")).await;
         damage_warning(&ann).await;
-        assert_eq!(ann.status().await.unwrap().community, community);
+        let status = ann.status().await.unwrap();
+        assert_eq!((&status.community, status.paused), (&community, None));
         assert_eq!(get(&ann, "tea").await, None);
         ann.stop().await.unwrap();
     }
@@ -200,6 +201,26 @@ async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
             assert_replicated(&bob, key, value).await;
         }
     }
+}
+
+/// A deletion that does not count is collected when room is needed, and the value then returns.
+#[tokio::test]
+async fn deletions_that_are_fetched_again_after_a_repair_still_count() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    let bob = join(dirs.client("bob"), &ann).await;
+    // Entries are fetched in the order of their hashes, so about half precede what they hide.
+    for key in (0..30).map(|key| key.to_string()) {
+        put(&ann, &key, "old").await;
+        assert_replicated(&bob, &key, "old").await;
+        bob.map::<String>("facts").delete(&key).await.unwrap();
+        eventually(async || get(&ann, &key).await.is_none().then_some(())).await;
+    }
+    bob.stop().await.unwrap();
+    fs::write(dirs.path("bob/state/items.v4.redb"), "garbage").unwrap();
+
+    let bob = start(dirs.client("bob")).await;
+    eventually(async || (bob.status().await.unwrap().quota.entries == 30).then_some(())).await;
 }
 
 #[tokio::test]
