@@ -340,14 +340,11 @@ fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
             ..
         } = action
         {
-            let Some(status) = GetStatus::output(response) else {
-                return true;
-            };
             // A bot that is not a member gets the data only if it is about to become one.
-            return if status.is_member {
-                status.members == 1
-            } else {
-                status.joining.is_none()
+            return match GetStatus::output(response) {
+                Some(status) if status.is_member => status.members == 1,
+                Some(status) => status.joining.is_none(),
+                None => true,
             };
         }
     }
