@@ -107,7 +107,9 @@ impl Heads {
         // (H-13). A newer one is accepted like any other, and then leads to a takeover (H-8).
         if author == self.local_id {
             self.check_for_rollback(&relayed.head)?;
-            if version < self.local.version {
+            // A removal drops this bot's latest HEAD from the table. That does not make it new.
+            let was_dropped = version == self.local.version && self.table.get(index).is_none();
+            if version < self.local.version || was_dropped {
                 trace!(?from, "dropping superseded own HEAD");
                 return Ok(());
             }

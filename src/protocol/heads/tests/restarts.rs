@@ -78,6 +78,27 @@ fn last_head_before_a_crash_is_superseded_and_is_no_rollback() {
     assert_eq!(drain(&mut heads), (vec![], vec![]));
 }
 
+/// H-8
+#[test]
+fn latest_own_head_that_returns_after_a_readmission_is_ignored() {
+    let mut disk = Disk::default();
+    let mut heads = disk.start(0);
+    disk.flush(&mut heads);
+    let latest = heads.get(&id(0)).unwrap().head;
+
+    // The next HEAD is due only a second after that one.
+    heads.set_members(now(100), Epoch::default(), members(1..8));
+    heads.set_members(now(200), Epoch::default(), members(0..8));
+    disk.flush(&mut heads);
+
+    receive(&mut heads, 300, 1, &[latest]).unwrap();
+    assert_eq!(drain(&mut heads), (vec![], vec![]));
+    assert_eq!(heads.version(), latest.version());
+
+    heads.handle_timeout(now(1_000));
+    assert_eq!(heads.version().seq, latest.version().seq + 1);
+}
+
 /// H-2.2 and H-8.1
 #[test]
 fn head_after_a_takeover_waits_for_the_write_of_the_new_incarnation() {
