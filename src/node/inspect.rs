@@ -203,6 +203,10 @@ impl Node {
         self.core.outbox().postponed_writes() > 0
     }
 
+    pub(crate) fn has_queued_writes(&self) -> bool {
+        self.core.outbox().has_queued_writes()
+    }
+
     pub(crate) fn postponed_value(&self, key: &[u8]) -> Option<bytes::Bytes> {
         self.core.outbox().postponed_value(key).cloned()
     }

@@ -689,7 +689,8 @@ impl Network {
 
     /// Returns `true` if a crash of the running `bot` would lose no write.
     pub(super) fn is_durable(&self, bot: BotRef) -> bool {
-        !self.is_writing(bot) && !self.node(bot).has_postponed_writes()
+        let node = self.node(bot);
+        !self.is_writing(bot) && !node.has_queued_writes() && !node.has_postponed_writes()
     }
 
     /// Makes the running bots start the writes that they have postponed.
