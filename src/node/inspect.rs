@@ -203,8 +203,8 @@ impl Node {
         self.core.outbox().postponed_writes() > 0
     }
 
-    pub(crate) fn has_queued_writes(&self) -> bool {
-        self.core.outbox().has_queued_writes()
+    pub(crate) fn is_durable(&self) -> bool {
+        self.core.is_durable() && !self.has_postponed_writes()
     }
 
     pub(crate) fn postponed_value(&self, key: &[u8]) -> Option<bytes::Bytes> {

@@ -132,15 +132,6 @@ impl Outbox {
         self.postponed.len()
     }
 
-    /// Returns `true` if the host has yet to poll an [`Action::Persist`].
-    #[cfg(feature = "sim")]
-    pub(super) fn has_queued_writes(&self) -> bool {
-        self.outputs.iter().any(|output| match output {
-            QueuedOutput::Action(action) => matches!(**action, Action::Persist { .. }),
-            QueuedOutput::Send(_) => false,
-        })
-    }
-
     /// Returns the value of the latest postponed write to `key`. It is empty for a deletion.
     pub(super) fn postponed_value(&self, key: &[u8]) -> Option<&Bytes> {
         let item = self.postponed.iter().rfind(|item| item.key == key)?;

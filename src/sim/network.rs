@@ -689,8 +689,7 @@ impl Network {
 
     /// Returns `true` if a crash of the running `bot` would lose no write.
     pub(super) fn is_durable(&self, bot: BotRef) -> bool {
-        let node = self.node(bot);
-        !self.is_writing(bot) && !node.has_queued_writes() && !node.has_postponed_writes()
+        !self.is_writing(bot) && self.node(bot).is_durable()
     }
 
     /// Makes the running bots start the writes that they have postponed.
