@@ -16,6 +16,10 @@ COMMAND = (
 )
 
 
+class PageReplacedError(Exception):
+    """The tab loaded another page before it could answer a command."""
+
+
 class Browser:
     """One tab. `errors` collects the page's uncaught exceptions and security violations."""
 
@@ -50,6 +54,10 @@ class Browser:
             source = message.get("params", {}).get("entry", {}).get("source")
             if message.get("method") == "Runtime.exceptionThrown" or source == "security":
                 self.errors.append(message)
+        error = message.get("error", {}).get("message")
+        if error == "Inspected target navigated or closed":
+            raise PageReplacedError(method)
+        assert error is None, f"{method}: {error}"
         return message["result"]
 
     def evaluate(self, expression):
@@ -62,7 +70,15 @@ class Browser:
         return self.evaluate(f"document.querySelector({json.dumps(selector)})?.innerText") or ""
 
     def wait_for(self, selector, text):
-        until(lambda: text in self.text(selector))
+        """Waits until `selector` shows `text`, on this page or on one that replaces it."""
+
+        def is_shown():
+            try:
+                return text in self.text(selector)
+            except PageReplacedError:
+                return False
+
+        until(is_shown)
 
     def click(self, selector):
         assert self.evaluate(f"document.querySelector({json.dumps(selector)}).click() ?? true"), (
