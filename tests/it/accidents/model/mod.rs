@@ -222,7 +222,8 @@ impl Community {
                 self.reunite().await;
                 match NAMES.get(index) {
                     Some(name) if self.has_sole_voter => admit(&sim, name, &sim.bot(ann)).await,
-                    Some(name) => sim.admit(name, &sim.bot(ann)).await,
+                    // Amendments may have used up Ann's proposals, so the newest voter invites.
+                    Some(name) => sim.admit(name, &self.bot(index - 1)).await,
                     None => return,
                 };
                 sim.settle().await;
