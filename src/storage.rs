@@ -220,8 +220,8 @@ impl StorageItem {
     /// never change, are rarely read, and have checksums.
     pub const HISTORY_PREFIX: &str = "data/blob/history/";
 
-    /// Returns the items that mark `bot`'s membership and data as restored, in that order. Before
-    /// it starts the bot, a host stores them with a backup's items, or alone if the state is lost.
+    /// Returns the items that mark the stored state of `bot` as restored. Before it starts the
+    /// bot, a host stores them with the items of a backup, or alone if the state is lost.
     ///
     /// The bot may then have signed more than it knows. It revokes its unused invitations. If it is
     /// the only voter, it decides nothing until it has heard from every other member, and if it is

@@ -186,7 +186,7 @@ api_types! {
     /// What `resume` has done.
     #[non_exhaustive]
     pub struct ResumeReport {
-        /// `true` if the bot was waiting because of a restore or repair.
+        /// `true` if the bot was waiting because it was restored or had lost data.
         pub was_restored: bool,
         /// The number of future entries that it has dated to the present.
         pub redated_entries: u64,

@@ -54,7 +54,7 @@ fn is_voter_paused(core: &Core) -> bool {
     membership.is_some_and(|membership| membership.is_paused())
 }
 
-/// Returns `true` if this bot waits for other members because it was restored.
+/// Returns `true` if this bot waits for other members because it was restored or has lost data.
 fn awaits_members(core: &Core) -> bool {
     is_voter_paused(core) || (core.machines().is_alone() && core.store().is_restored())
 }

@@ -1,7 +1,7 @@
 //! A restored bot signs nothing irreversible before it has caught up (M-33, E-7, E-10).
 
 use interbot::api::{self, ErrorKind, ProposedChange, WarningKind};
-use interbot::client::ClaimOutcome;
+use interbot::client::{ClaimOutcome, Subscription};
 use interbot::sim::Backup;
 
 use super::*;
@@ -15,6 +15,16 @@ async fn names(bot: &Bot) -> Vec<String> {
 
 fn removal(member: &str) -> ProposedChange {
     ProposedChange::remove(member, None)
+}
+
+async fn expect_pause_warning(sim: &Sim, events: &mut Subscription<api::Event>, text: String) {
+    loop {
+        let event = sim.timeout(MINUTE, events.next()).await;
+        if let api::Event::Warning(warning) = event.unwrap().unwrap().unwrap() {
+            assert_eq!((warning.kind, warning.message), (WarningKind::Paused, text));
+            return;
+        }
+    }
 }
 
 /// Returns the only voter, a learner that is down, and a backup of the voter.
@@ -38,11 +48,15 @@ fn copy_aside(sim: &Sim) {
     sim.with_network(|net| net.back_up_disk(net.bots().next().unwrap()));
 }
 
-/// Creates a community with the quota that [`raise_floor`] needs.
-async fn pair_with_small_quota(sim: &Sim) -> [Bot; 2] {
+/// Sets the quota that [`raise_floor`] needs.
+fn set_small_quota(sim: &Sim) {
     let mut rules = api::Rules::default();
     rules.max_entries = 16;
     sim.set_rules(rules);
+}
+
+async fn pair_with_small_quota(sim: &Sim) -> [Bot; 2] {
+    set_small_quota(sim);
     sim.community(["ann", "bob"]).await
 }
 
@@ -100,13 +114,7 @@ fn paused_voter_reads_writes_and_claims_but_names_the_unheard_member_for_a_decis
             );
         }
         assert!(!ann.health().await.unwrap().can_decide);
-        loop {
-            let event = sim.timeout(MINUTE, events.next()).await;
-            if let api::Event::Warning(warning) = event.unwrap().unwrap().unwrap() {
-                assert_eq!((warning.kind, warning.message), (WarningKind::Paused, text));
-                break;
-            }
-        }
+        expect_pause_warning(&sim, &mut events, text).await;
 
         assert!(ann.resume().await.unwrap().was_restored);
         let ann = restart(&sim, &ann, 0).await;
@@ -313,26 +321,85 @@ fn resume_after_a_restore_redates_nothing_by_a_slow_clock() {
     });
 }
 
-#[test]
-fn restored_bot_keeps_deletions_that_return_before_the_values_which_they_hide() {
-    Sim::run(1, async |sim| {
-        let [ann, bob] = pair_with_small_quota(&sim).await;
-        let backup = sim.back_up(&bob);
-        let keys = Vec::from_iter((0..10).map(|key| format!("spam{key}")));
-        for key in &keys {
-            put(&ann, key, "spam").await;
-            sim.sleep(SECOND).await;
-            assert_eq!(bob.map::<String>("facts").delete(key).await, Ok(true));
-        }
-        sim.settle().await;
+const DELETED_VALUES: usize = 10;
 
-        let bob = sim.restore(&bob, &backup).await;
-        sim.settle().await;
-        raise_floor(&bob).await;
-        sim.settle().await;
-        for key in &keys {
-            assert_eq!(get(&ann, key).await, None);
-        }
+/// Returns the only voter, a learner whose values she has deleted, and her backup from before that,
+/// which is also [copied aside](copy_aside).
+async fn voter_with_deletions(sim: &Sim) -> (Bot, Bot, Backup) {
+    set_small_quota(sim);
+    let ann = sim.create("ann").await;
+    let bob = admit(sim, "bob", &ann).await;
+    sim.settle().await;
+    let backup = sim.back_up(&ann);
+    copy_aside(sim);
+
+    // Large values take another round trip, so a download gets their deletions first.
+    for key in (0..DELETED_VALUES).map(|key| format!("spam{key}")) {
+        put(&bob, &key, &key.repeat(1_000)).await;
+        sim.sleep(SECOND).await;
+        assert_eq!(ann.map::<String>("facts").delete(&key).await, Ok(true));
+    }
+    sim.settle().await;
+    (ann, bob, backup)
+}
+
+/// Waits until the only voter has fetched her deletions, but none of the values that they hide.
+async fn await_deletions(sim: &Sim) {
+    let entries = || sim.with_network(|net| net.node(net.bots().next().unwrap()).data().len());
+    while entries() < DELETED_VALUES {
+        sim.sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(entries(), DELETED_VALUES);
+}
+
+#[test]
+fn deleted_values_stay_deleted_after_a_loss_of_state() {
+    for loss in ["restore", "snapshot", "rejoin", "interrupted download"] {
+        Sim::run(1, async |sim| {
+            let (ann, bob, backup) = voter_with_deletions(&sim).await;
+            let ann = match loss {
+                "restore" => sim.restore(&ann, &backup).await,
+                "snapshot" => copy_back(&sim, &ann).await,
+                "rejoin" => {
+                    let invitation = bob.invite_as(InvitedRole::Rejoin).await.unwrap();
+                    sim.crash(&ann);
+                    sim.with_network(|net| net.replace_disk(net.bots().next().unwrap(), true));
+                    sim.join("ann", invitation).await
+                }
+                "interrupted download" => {
+                    let ann = copy_back(&sim, &ann).await;
+                    await_deletions(&sim).await;
+                    sim.partition([&ann], []);
+                    restart(&sim, &ann, 0).await
+                }
+                _ => unreachable!(),
+            };
+            sim.heal_and_settle().await;
+
+            raise_floor(&ann).await;
+            sim.settle().await;
+            assert_eq!(bob.map::<String>("facts").len("").await, Ok(0), "{loss}");
+        });
+    }
+}
+
+#[test]
+fn bot_that_is_left_alone_while_it_fetches_lost_state_asks_for_resume() {
+    Sim::run(1, async |sim| {
+        let (ann, bob, _) = voter_with_deletions(&sim).await;
+        let ann = copy_back(&sim, &ann).await;
+        await_deletions(&sim).await;
+        sim.partition([&ann], []);
+        sim.crash(&bob);
+        let mut events = ann.events();
+        ann.propose(removal("bob"), "").await.unwrap();
+        sim.sleep(MINUTE).await;
+
+        let text = paused(&ann).await.unwrap();
+        assert!(text.contains("partly lost") && text.ends_with("run `interbot resume`."));
+        expect_pause_warning(&sim, &mut events, text).await;
+        assert!(ann.resume().await.unwrap().was_restored);
+        assert_eq!(paused(&ann).await, None);
     });
 }
 

@@ -224,25 +224,6 @@ async fn deletions_that_are_fetched_again_after_a_repair_still_count() {
 }
 
 #[tokio::test]
-async fn repaired_bot_that_removes_its_last_peer_names_the_repair_and_can_resume() {
-    let dirs = Dirs::new();
-    let ann = dirs.create("ann").await;
-    let bob = start(dirs.client("bob").join(invite_learner(&ann).await)).await;
-    bob.stop().await.unwrap();
-    ann.stop().await.unwrap();
-    fs::write(dirs.path("ann/state/items.v4.redb"), "garbage").unwrap();
-
-    let ann = dirs.client("ann").start().await.unwrap();
-    let removal = api::Propose::new(ProposedChange::remove("bob", None));
-    ann.request(removal).await.unwrap();
-    let notice = eventually(async || ann.status().await.unwrap().paused).await;
-    assert!(notice.contains("repaired"), "{notice}");
-
-    ann.request(api::Resume::new()).await.unwrap();
-    assert_eq!(ann.status().await.unwrap().paused, None);
-}
-
-#[tokio::test]
 #[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 async fn values_damaged_while_the_bot_runs_are_reported_and_fetched_again() {
     let dirs = Dirs::new();

@@ -678,8 +678,8 @@ impl Replica {
     /// Returns when this bot, as the only member, counts as synchronised without a confirmation of
     /// its root (E-10).
     ///
-    /// Returns `None` if it needs one: there are other members, or its state was restored from a
-    /// backup, whose member list may be outdated.
+    /// Returns `None` if it needs one: there are other members, or it counts as restored (E-10.5),
+    /// so that its member list may be outdated.
     fn sole_member_synchronised_at(&self) -> Option<Instant> {
         let is_alone = self.round.confirmations() == Some(0) && !self.store.is_restored();
         is_alone.then(|| self.started_at + SOLE_MEMBER_DELAY)

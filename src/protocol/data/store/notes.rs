@@ -12,7 +12,7 @@
 //! An overwritten live entry is spare but not useless, because it comes back if the member that
 //! overwrote it is removed. A deletion does not start to count again if an older write arrives late
 //! and is hidden by it. Otherwise other members could use up this bot's quota with backdated
-//! writes. The exception is a restored bot until it is synchronised.
+//! writes. The exception is a bot that has lost state, until it is synchronised (E-10.5).
 //!
 //! Only entries that are spare or hide a live entry have a [`Note`], so most live entries cost
 //! nothing here.

@@ -622,12 +622,6 @@ impl StateDir {
         let mut database = Database::create(&unfinished, self.owner.id())?;
         if let Some(intact) = intact {
             copy_essential(intact, &mut database)?;
-            // As after a restore, the bot's deletions can return before what they hide (E-10.4).
-            // Its membership is intact, and a lone bot would only pause.
-            if name == ITEMS && !is_alone(&self.owner, intact.list_essential()?) {
-                let [_membership, data] = StorageItem::restore_marks(&self.owner.id());
-                database.write(intact.sequence, [&data])?;
-            }
         }
         files::rename(&unfinished, &self.file(name, "redb"))?;
         Ok(database)

@@ -42,12 +42,6 @@ fn essential_items() -> Vec<StorageItem> {
     ]
 }
 
-/// Returns what a rebuilt database holds.
-fn repaired_items() -> Vec<StorageItem> {
-    let [_membership, data] = StorageItem::restore_marks(&Identity::from_seed([1; 32]).id());
-    [vec![data], essential_items()].concat()
-}
-
 /// Returns shared data and the essential items, in key order.
 fn sample_items() -> Vec<StorageItem> {
     let entry = |n| {
@@ -182,9 +176,9 @@ fn check_bit_flips(flips_per_file: usize) {
             let mut storage = open(dir.path());
             let found = storage.load().unwrap();
             assert!(
-                found.iter().all(|item| expected.contains(item)
-                    || item.key == "posts/counter"
-                    || item.key == "data/restored"),
+                found
+                    .iter()
+                    .all(|item| expected.contains(item) || item.key == "posts/counter"),
                 "{context}"
             );
             assert!(
@@ -301,7 +295,7 @@ fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() 
     drop(storage);
 
     let mut storage = open(dir.path());
-    assert_eq!(storage.load().unwrap(), repaired_items());
+    assert_eq!(storage.load().unwrap(), essential_items());
     assert_eq!(storage.take_damage_reports().len(), 1);
 }
 
@@ -384,7 +378,7 @@ fn interrupted_repair_is_completed_at_the_next_start() {
     let dir = populated();
     fs::rename(dir.path().join(ITEMS), dir.path().join("items.v4.damaged")).unwrap();
     fs::write(dir.path().join("items.v4.new"), "half a database").unwrap();
-    assert_eq!(open(dir.path()).load().unwrap(), repaired_items());
+    assert_eq!(open(dir.path()).load().unwrap(), essential_items());
 }
 
 #[test]

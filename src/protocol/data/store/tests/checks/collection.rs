@@ -246,15 +246,45 @@ fn counter_is_folded_only_if_that_is_useful_and_safe() {
 }
 
 #[test]
-fn deletion_counts_for_a_value_that_arrives_later_only_at_a_restored_bot() {
-    for is_restored in [false, true] {
-        let mut store = store(1);
-        store.is_restored = is_restored;
+fn deletion_counts_for_a_value_that_arrives_later_only_before_the_first_synchronisation() {
+    for (mut store, counts) in [(store(1), true), (synchronised_store(1), false)] {
         receive(&mut store, 1, 1, TOPICS, "a", None);
         receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
-        assert_eq!(store.counted_usage().entries, u64::from(is_restored));
-        assert_eq!(store.held_usage().count(), usize::from(is_restored));
+        assert_eq!(store.counted_usage().entries, u64::from(counts));
+        assert_eq!(store.held_usage().count(), usize::from(counts));
     }
+}
+
+/// E-10.5
+#[test]
+fn backdated_value_uses_no_quota_of_an_intact_bot_that_gets_replayed_or_forged_own_entries() {
+    let mut store = store(1);
+    let replaced = put(&mut store, after(1), TOPICS, "a", "x");
+    store.delete(after(2), TOPICS, "a").unwrap();
+    let deletion = stored_entries(&store).remove(0);
+    let forgery = forged(&signed_at(1, after(3), TOPICS, "b", &None));
+
+    assert_eq!(store.merge(T0, &replaced), MergeOutcome::Superseded);
+    assert_eq!(store.merge(T0, &deletion), MergeOutcome::Duplicate);
+    assert_eq!(store.merge(T0, &forgery), MergeOutcome::InvalidSignature);
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("backdated"));
+    assert_eq!(store.counted_usage().entries, 0);
+}
+
+/// E-10.5
+#[test]
+fn evicted_own_entry_is_no_sign_of_lost_state() {
+    let mut store = store(1);
+    let evicted = put(&mut store, T0, NOTES, "oldest", "x");
+    add_tombstones(&mut store, after(1), 0..8);
+    set_quota(&mut store, SMALL_QUOTA);
+    let refusal = MergeOutcome::Rejected(RejectReason::OverQuota);
+    assert_eq!(store.merge(after(1), &evicted), refusal);
+
+    // The collection that makes room also voids the entry.
+    put(&mut store, after(2), NOTES, "newest", "x");
+    assert_eq!(store.merge(after(2), &evicted), MergeOutcome::Superseded);
+    assert!(!store.is_restored());
 }
 
 #[test]
@@ -369,7 +399,7 @@ fn member_holds_only_the_deletions_that_hide_its_live_entries() {
 
 #[test]
 fn renewal_does_not_make_a_spare_deletion_count() {
-    let mut store = store(1);
+    let mut store = synchronised_store(1);
     receive(&mut store, 1, 1, TOPICS, "a", None);
     receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
     merge_at(
