@@ -20,7 +20,7 @@ from .existing import (
     start,
     start_twins,
 )
-from .irc import CHANNEL, InspIrcd
+from .irc import CHANNEL, InspIrcd, IrcServer
 
 pytestmark = pytest.mark.integrations
 
@@ -113,6 +113,54 @@ def check_takeovers(testbed, kind, fakelag=True, only_faults=None):
         may_lose = count_answers_in_connection if end is restore_irc_packets else lambda: 0
         answers = calculate(ann, numbers, interval, QUIET_PERIOD, begin, end, may_lose)
         report(f"{kind} {name}, {fakelag=}", answers)
+
+
+# Plugins for `!rules`. The bot `one` replies in private, and `two` later and in the channel.
+RULES_PLUGINS = {
+    "limnoria": """
+        def rules(self, irc, msg, args):
+            time.sleep(0.7 * (irc.nick == "two"))
+            irc.reply("no spam", private=irc.nick == "one")
+    """,
+    "sopel": """
+        @plugin.command("rules")
+        def rules(bot, trigger):
+            time.sleep(0.7 * (bot.nick == "two"))
+            bot.say("no spam", trigger.nick if bot.nick == "one" else trigger.sender)
+    """,
+    "eggdrop": """
+        bind pub - !rules rules
+        proc rules {nick uhost handle channel text} {
+            if {[isbotnick two]} { after 700; set nick $channel }
+            putserv "PRIVMSG $nick :no spam"
+        }
+    """,
+}
+
+
+# Sopel polls with `WHO`, for which ngIRCd delays it by seconds. A refusal then comes too late.
+@pytest.mark.parametrize(
+    ("kind", "mode"),
+    [(kind, mode) for kind in FRAMEWORKS for mode in "gRb" if (kind, mode) != ("sopel", "b")],
+)
+def test_standby_answers_if_a_private_reply_is_refused(testbed, kind, mode):
+    if mode == "b":
+        server = IrcServer(testbed)
+    else:
+        server = InspIrcd(testbed, more='<module name="callerid">')
+    # ngIRCd reports no refusal of a notice.
+    more = {"reply.withNoticeWhenPrivate": False} if (kind, mode) == ("limnoria", "b") else None
+    start_twins(server, kind, code=RULES_PLUGINS[kind], more=more)
+    # Claims take longer in a bot's first 15 seconds.
+    time.sleep(15)
+
+    for nick, modes, expected in [("joe", "+i", "one"), ("eve", f"+{mode}", "two")]:
+        user = server.user(nick)
+        user.send(f"MODE {nick} {modes}")
+        since = user.say(CHANNEL, "!rules")
+        user.expect(since, "no spam")
+        time.sleep(QUIET_PERIOD)
+        assert [line.nick for line in user.find(since, "no spam")] == [expected]
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)

@@ -31,6 +31,10 @@ def test_standby_takes_over(testbed, kind):
     test_once.check_takeovers(testbed, kind, only_faults=["muted", "killed"])
 
 
+def test_refused_private_reply_is_passed_on(testbed, kind):
+    test_once.test_standby_answers_if_a_private_reply_is_refused(testbed, kind, "g")
+
+
 @pytest.mark.parametrize("kind", ["limnoria", "eggdrop"], indirect=True)
 def test_shared_bans_are_applied(testbed, server, kind):
     test_bans.test_channel_follows_the_safe_shared_bans(testbed, server, kind)

@@ -235,7 +235,7 @@ impl State {
             && let Some(Event::Say(line)) = &mut event
         {
             let claims = std::mem::take(&mut self.outbox.sending);
-            line.receipt = Some(self.delivery.track(Source::Session, claims));
+            line.receipt = Some(self.delivery.track(Source::Session, &line.target, claims));
         }
         event.map_or(Next::Idle, Next::Event)
     }

@@ -19,6 +19,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(50);
 pub(crate) enum Connection {
     Working,
     Muted,
+    /// The user `ann` accepts no private message from the bot.
+    Blocked,
     /// No line leaves the bot's queue, as when it is frozen.
     Stalled,
 }
@@ -175,6 +177,7 @@ impl IrcBot {
         match self.connection.get() {
             Connection::Working => self.said.borrow_mut().push(text),
             Connection::Muted => self.respond(|chat| chat.handle_refusal(CHANNEL)),
+            Connection::Blocked => self.respond(|chat| chat.handle_refusal("ANN")),
             Connection::Stalled => return,
         }
         self.chat.handle_sent(receipt);

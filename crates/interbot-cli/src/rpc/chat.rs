@@ -564,10 +564,11 @@ parameters! {
     /// there is none. The other bots then give all answers that do not count as delivered yet.
     ChatHandleDisconnection in session {}
 
-    /// Reports that the server has refused a line to a channel, as with the numeric 404. The other
-    /// bots then give this bot's answers there that do not count as delivered yet.
+    /// Reports that the server has refused a line to a channel or a user, as with the numerics 404
+    /// and 716. The other bots then give this bot's answers in that channel, or to that user, that
+    /// do not count as delivered yet.
     ChatHandleRefusal in session {
-        /// The name of the channel.
+        /// The name of the channel, or the user's nickname.
         channel: String,
     }
 

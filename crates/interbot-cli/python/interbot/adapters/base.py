@@ -17,8 +17,8 @@ from interbot.types import ChatOutput
 DEFAULT_NETWORK = "irc"
 # A shared command runs for a user with such a nickname, at this host.
 CALLER_PREFIX, CALLER_HOST = "interbot-call-", "interbot.invalid"
-# The numerics with which servers refuse a line to a channel.
-REFUSALS = ("403", "404", "442", "477", "489")
+# The numerics with which servers refuse a line to a channel or a user.
+REFUSALS = ("403", "404", "442", "477", "486", "489", "531", "716")
 # The program counts as hung if it has no event for this many seconds while output is held back.
 MAX_SILENCE = 10
 # The seconds before a failed program is started again. They double with each failure.
@@ -208,7 +208,8 @@ class Session(abc.ABC):
         elif command == "PONG":
             self.request("pong", token=arguments[-1])
         elif command in REFUSALS and len(arguments) > 1:
-            self.request("refusal", channel=arguments[1])
+            # ngIRCd's 486 has no argument for the nickname, but ends its text with it.
+            self.request("refusal", channel=arguments[1].rpartition(" ")[2])
         elif command == "ERROR":
             self.request("disconnection")
 
