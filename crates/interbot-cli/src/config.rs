@@ -547,7 +547,7 @@ fn default_data_dir() -> Result<PathBuf> {
 
 /// Writes the file `name` in `dir` atomically, so that only its owner can read it.
 pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
-    let unfinished = dir.join(format!("{name}.new"));
+    let unfinished = dir.join(format!("{name}.unfinished"));
     let _ = fs::remove_file(&unfinished);
     let mut file = File::create_new(&unfinished)?;
     #[cfg(unix)]

@@ -161,6 +161,24 @@ fn each_option_that_is_not_saved_causes_one_warning() {
 }
 
 #[test]
+fn start_deletes_no_file_of_the_user() {
+    let mut bot = TestBot::new();
+    fs::create_dir(bot.path("bot")).unwrap();
+    let names = [
+        "bot/config.toml.new",
+        "bot/temporary-backup-2027",
+        "bot/temporary-backup-before-upgrading",
+    ];
+    for name in names {
+        bot.write(name, "mine");
+    }
+    bot.start("create --name ann --listen 127.0.0.1:0");
+    for name in names {
+        assert!(bot.path(name).exists(), "{name}");
+    }
+}
+
+#[test]
 fn data_directory_comes_from_config_file_or_platform() {
     let bot = TestBot::new();
     let run = |line| stdout(bot.command(line).env_remove("INTERBOT_DATA_DIR"));

@@ -10,8 +10,7 @@ use serde::Deserialize;
 
 use super::Session;
 use super::requests::lock;
-use crate::data_dir::TEMPORARY_BACKUP;
-use crate::random_seed;
+use crate::data_dir::new_temporary_backup_name;
 use crate::runtime::StorageHandle;
 
 /// Writes the bot's secret key, its stored state and its configuration to one file, from which
@@ -55,7 +54,7 @@ impl BackupSource {
         let (name, temporary) = match (request.file, &dir) {
             (Some(name), _) => (name, None),
             (None, Some(dir)) => {
-                let name = format!("{TEMPORARY_BACKUP}{}", hex::encode(&random_seed()[..8]));
+                let name = new_temporary_backup_name();
                 let temporary = Arc::new(TemporaryFile(dir.join(&name)));
                 // The session keeps the file until the connection closes.
                 lock(&session.state::<Mutex<Vec<_>>>()).push(temporary.clone());

@@ -53,7 +53,7 @@ async fn directory_is_refused_before_its_other_files_are_used() {
             fs::rename(file(CURRENT), file(format)).unwrap();
         }
         assert_directory_is_refused(&dirs, word).await;
-        for name in ["ann/key", "ann/temporary-backup-1"] {
+        for name in ["ann/key", "ann/temporary-backup-0123456789abcdef"] {
             fs::write(dirs.path(name), "another format").unwrap();
         }
         assert_directory_is_refused(&dirs, word).await;

@@ -58,7 +58,7 @@ impl NamesFile {
     }
 
     fn write_and_rename(&mut self, text: &str) -> io::Result<()> {
-        let unfinished = self.path.with_extension("names.new");
+        let unfinished = self.path.with_extension("names.unfinished");
         let file = File::create(&unfinished)?;
         write_durably(&file, text)?;
 
