@@ -75,11 +75,13 @@ class Transport:
 def program() -> Path:
     """Returns the path of the `interbot` program that this package contains.
 
-    The environment variable `INTERBOT_PROGRAM` overrides it. `PATH` is not searched, because a
-    program from another release may not match the package.
+    The environment variable `INTERBOT_PROGRAM` overrides it with a path or a command's name.
+    Otherwise `PATH` is not searched, because a program from another release may not match the
+    package.
     """
     if override := os.environ.get("INTERBOT_PROGRAM"):
-        return Path(override)
+        # `Path` drops a leading `./`, and the rest would then be looked up as a command.
+        return Path(override).absolute() if os.path.dirname(override) else Path(override)
     with contextlib.suppress(metadata.PackageNotFoundError):
         for file in metadata.files("interbot") or []:
             if file.name in ("interbot", "interbot.exe"):

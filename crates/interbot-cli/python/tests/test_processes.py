@@ -60,6 +60,15 @@ class Application(unittest.TestCase):
         self.addCleanup(bot.close)
         return bot
 
+    def test_program_in_the_working_directory_can_be_named(self) -> None:
+        (self.directory / "own-interbot").symlink_to(interbot.program())
+        application = self.start("""
+            os.environ["INTERBOT_PROGRAM"] = "./own-interbot"
+            with interbot.blocking.open("state") as bot:
+                print(bot.counter("karma").add("tea"))
+        """)
+        self.assertEqual(self.read(application), "1")
+
     def test_bot_runs_in_an_application_with_a_default_socket_timeout(self) -> None:
         application = self.start("""
             import socket
