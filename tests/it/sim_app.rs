@@ -397,6 +397,23 @@ fn scripts_that_have_failed_in_the_past_pass() {
     }
 }
 
+/// See "A slow clock and a restore" in the specification of the shared data.
+#[test]
+fn script_passes_if_a_restored_bot_with_a_slow_clock_loses_to_its_forgotten_write() {
+    let json = include_str!("sim_app_slow_clock_and_restore.json");
+    let script: Script<(u8, bool)> = serde_json::from_str(json).unwrap();
+    Sim::run(script.seed, async |sim| {
+        sim.fixed_community(["ann", "bob", "cat"]).await;
+        let serial = Cell::new(0);
+        sim.play(&script, |bot: Bot, (key, is_large)| {
+            serial.update(|serial| serial + 1);
+            let value = format!("{} ", serial.get()).repeat(if is_large { 2_000 } else { 1 });
+            async move { bot.map("facts").put(&key.to_string(), &value).await }
+        })
+        .await;
+    });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 

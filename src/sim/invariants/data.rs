@@ -32,6 +32,8 @@ const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
 /// The retention period. A deletion that is older may have been garbage-collected, and then no
 /// longer hides a write that its author has never seen (E-10).
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+/// A write is dated after the value that it replaces, unless that is further ahead (E-5.1).
+const MAX_AHEAD_MS: u64 = 10 * 60 * 1_000;
 
 /// The place of one value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,12 +96,26 @@ struct Write {
     at: Option<Instant>,
     /// Whether its author's wall clock was ahead of the true time.
     has_fast_clock: bool,
+    /// The time on that clock.
+    wall: UnixMillis,
+    /// Whether its author has lost stored state since.
+    may_be_forgotten: bool,
     /// An upper bound on the entry's date, which can follow that of any earlier entry.
     latest_date: UnixMillis,
     /// The later writes whose authors knew this one.
     superseded_by: Vec<usize>,
     /// The bots on whose disks the write, or one that has won against it, is certain to be.
     holders: BTreeSet<usize>,
+}
+
+impl Write {
+    /// Returns `true` if the author may renew `earlier` in place of this write, because it fetches
+    /// both again and finds that `earlier` has the later date (E-7.2).
+    fn may_lose_to(&self, earlier: &Self) -> bool {
+        let has_slow_clock = self.at.is_none() && !self.has_fast_clock;
+        let is_backdated = has_slow_clock && self.wall.0 + MAX_AHEAD_MS < earlier.wall.0;
+        is_backdated && self.may_be_forgotten && self.author == earlier.author
+    }
 }
 
 /// The writes to one slot, in the order of their requests.
@@ -172,6 +188,9 @@ impl DataModel {
             SimObservation::StorageLost => {
                 self.damaged.insert(bot);
                 self.forget_disk(net, bot);
+                for write in self.slots.values_mut().flat_map(|it| &mut it.writes) {
+                    write.may_be_forgotten |= write.author == bot;
+                }
             }
             SimObservation::Protocol(Event::Membership(event)) => {
                 // A key that belongs to no simulated bot has no writes in the model. A member
@@ -312,6 +331,8 @@ impl DataModel {
             can_expire,
             at: (wall == net.true_wall_clock()).then(|| net.now()),
             has_fast_clock: wall > net.true_wall_clock(),
+            wall,
+            may_be_forgotten: false,
             latest_date: self.latest_write,
             superseded_by: Vec::new(),
             holders: BTreeSet::new(),
@@ -498,8 +519,8 @@ impl SlotHistory {
         // Going from the newest to the oldest decides each write before those.
         let mut candidates = BTreeSet::new();
         for (id, write) in self.writes.iter().enumerate().rev() {
-            let rules_out =
-                |later: &usize| is_held(&self.writes[*later]) || !candidates.contains(later);
+            let wins = |later: &Write| is_held(later) && !later.may_lose_to(write);
+            let rules_out = |id: &usize| wins(&self.writes[*id]) || !candidates.contains(id);
             // This is `false` if either time is unknown, because no `Some` is less than `None`.
             let is_clearly_earlier = write
                 .at
