@@ -113,7 +113,7 @@ fn copied_sole_member_waits_for_resume_but_reads_writes_and_wins_claims() {
     fs::rename(bot.path("bot"), bot.path("original")).unwrap();
     stdout(isolated("cp", &bot.path("")).args(["-a", "original", "bot"]));
     bot.start("run");
-    bot.fails("invite", 6, "restored or copied");
+    bot.fails("invite", 6, "restored, copied or partly lost");
 
     bot.run("ready");
     assert_eq!(bot.run("get facts tea"), "new\n");
