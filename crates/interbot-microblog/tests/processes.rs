@@ -272,6 +272,7 @@ fn name_survives_killed_server_until_operator_frees_it() {
     assert!(registers(&url, "old.key"));
     drop(server);
 
+    std::fs::write(directory.join("server.key.names.new"), "the operator's").unwrap();
     let (server, url) = Program::server(&directory);
     assert!(!registers(&url, "new.key"));
     assert!(!frees("server.key", "bob"), "the server is running");
@@ -281,6 +282,7 @@ fn name_survives_killed_server_until_operator_frees_it() {
     assert!(!directory.join("typo.key").exists());
     assert!(!frees("server.key", "typo"));
     assert!(frees("server.key", "bob"));
+    assert!(directory.join("server.key.names.new").exists());
 
     let (server, url) = Program::server(&directory);
     assert!(registers(&url, "new.key"));
