@@ -128,6 +128,26 @@ fn damaged_and_forged_documents_are_reported_and_the_others_kept() {
 }
 
 #[test]
+#[cfg(unix)]
+fn special_file_and_symbolic_link_are_not_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let [fifo, link, target] = ["fifo", "link", "target"].map(|name| dir.path().join(name));
+    let hub = NodeProcess::start(dir.path(), "hub", &[]);
+    Command::new("mkfifo").arg(&fifo).status().unwrap();
+    let node = start(dir.path(), &fifo, &["--dial", &hub.v1()]);
+    fs::write(&fifo, "").unwrap();
+    node.wait_for_diagnostic("the peers are not saved");
+
+    // A node that starts later has saved the hub, so the first would have done so too.
+    fs::write(&target, "").unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    let later_dir = tempfile::tempdir().unwrap();
+    let _later = start(later_dir.path(), &link, &["--dial", &hub.v1()]);
+    wait_until_saved(&target, &hub);
+    assert!(!fifo.is_file() && link.is_symlink());
+}
+
+#[test]
 fn file_without_any_valid_document_is_not_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notes");

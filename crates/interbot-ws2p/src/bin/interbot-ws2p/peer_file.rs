@@ -19,8 +19,8 @@ const MAX_FILE_LEN: usize = 2 * MAX_PEERS * (MAX_PEER_DOCUMENT_LEN + 1);
 
 pub(crate) struct PeerFile {
     path: PathBuf,
-    /// Whether the file has content, but no peer. It may be a key or a chain, named by mistake.
-    is_foreign: bool,
+    /// Whether the file must not be replaced.
+    is_read_only: bool,
     saved_revision: u64,
     /// Whether the last write failed, which was then reported.
     is_failing: bool,
@@ -43,6 +43,7 @@ impl PeerFile {
             }
         }
 
+        // A file with content but no peer may be a key or a chain, named by mistake.
         let is_foreign = !content.trim_ascii().is_empty() && node.stored_peers().next().is_none();
         if is_foreign {
             eprintln!(
@@ -51,9 +52,17 @@ impl PeerFile {
             );
         }
 
+        // A save renames a new file to this path. As root, that would replace a device such as
+        // `/dev/null`, or a symbolic link such as `/dev/stdin`.
+        let target = path.canonicalize().or_else(|_| path::absolute(path));
+        let is_special = path.metadata().is_ok_and(|file| !file.is_file());
+        if is_special {
+            eprintln!("warning: {name} is not a regular file, so the peers are not saved");
+        }
+
         Ok(Self {
-            path: path::absolute(path).map_err(|error| invalid_file(path, error))?,
-            is_foreign,
+            path: target.map_err(|error| invalid_file(path, error))?,
+            is_read_only: is_foreign || is_special,
             saved_revision: node.peers_revision(),
             is_failing: false,
         })
@@ -61,7 +70,7 @@ impl PeerFile {
 
     /// Replaces the file if `node` has learnt of a peer. After a failure, the next call retries.
     pub(crate) fn save(&mut self, node: &Ws2p) {
-        if self.is_foreign || self.saved_revision == node.peers_revision() {
+        if self.is_read_only || self.saved_revision == node.peers_revision() {
             return;
         }
 
