@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{ArgGroup, Parser, ValueEnum};
 use hyper::Uri;
 use interbot::Identity;
@@ -24,6 +25,7 @@ use crate::dialler::parse_url;
 pub(crate) struct Options {
     /// The node's key, in Duniter's PubSec format. It is created if the file does not exist.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_dash))]
     key: PathBuf,
     /// The currency, such as g1 or g1-test.
     #[arg(long, value_name = "NAME")]
@@ -42,9 +44,11 @@ pub(crate) struct Options {
     /// known peers to it. A missing file counts as empty. The peers' blocks are accepted only if
     /// a member has issued them.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_dash))]
     pub(crate) peers: Option<PathBuf>,
     /// Load the initial chain from this file, with one JSON block per line.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_dash))]
     blocks: Option<PathBuf>,
     /// Print events as JSON lines.
     #[arg(long)]
@@ -56,6 +60,7 @@ pub(crate) struct Options {
     member: Vec<PubKey>,
     /// Read further members' keys from this file, one per line.
     #[arg(long, value_name = "FILE", help_heading = "Peers")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_dash))]
     members: Option<PathBuf>,
     /// Give this key priority over members for links. May be repeated.
     #[arg(long, value_name = "KEY", help_heading = "Peers")]
@@ -99,6 +104,14 @@ enum TorPolicy {
     All,
     /// Dial only Tor endpoints (OTS).
     TorOnly,
+}
+
+/// Refuses `-`, by which a user means standard input, and not a new file of that name.
+fn refuse_dash(path: PathBuf) -> Result<PathBuf, &'static str> {
+    if path == Path::new("-") {
+        return Err("`-` does not stand for standard input here; name a file");
+    }
+    Ok(path)
 }
 
 fn parse_dialled(url: &str) -> Result<String, String> {

@@ -150,14 +150,12 @@ pub(crate) fn describe_failure(reason: DisconnectReason) -> &'static str {
     }
 }
 
-/// Writes to standard output, and exits if that is closed.
+/// Writes to standard output, and exits with an error if that fails.
 fn print(text: &str) {
     let mut out = std::io::stdout().lock();
-    if out
-        .write_all(text.as_bytes())
-        .and_then(|()| out.flush())
-        .is_err()
-    {
-        std::process::exit(0);
+    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        // Standard error may have failed too.
+        let _ = writeln!(std::io::stderr(), "error: cannot print: {error}");
+        std::process::exit(1);
     }
 }
