@@ -14,10 +14,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
 
-/// The Unix permissions of a new key, and of a new certificate.
+/// The Unix permissions of a new private file, such as a key, and of a new certificate.
 const SECRET_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 

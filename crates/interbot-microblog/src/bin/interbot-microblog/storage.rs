@@ -6,12 +6,12 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use interbot_microblog::BlogName;
 
-use crate::Failure;
+use crate::{Failure, SECRET_MODE, create_file};
 
 pub(crate) struct ItemLog {
     file: File,
@@ -21,7 +21,7 @@ pub(crate) struct ItemLog {
 }
 
 impl ItemLog {
-    /// Opens or creates the log, locks it, and truncates a partial entry left by a crash.
+    /// Opens or creates the log, locks it, and moves a partial last entry to another file.
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         let with_context = |error: std::io::Error| format!("{}: {error}", path.display());
         let file = File::options()
@@ -38,7 +38,23 @@ impl ItemLog {
         let valid_len: usize = entries(&written)
             .map(|(name, item)| 3 + name.len() + item.len())
             .sum();
-        file.set_len(valid_len as u64).map_err(with_context)?;
+
+        // A crash leaves a partial entry. But a damaged length looks the same, and the rest of the
+        // file then holds intact posts.
+        let rest = &written[valid_len..];
+        if !rest.is_empty() {
+            let cut_path = unused_cut_path(path);
+            create_file(&cut_path, rest, SECRET_MODE)?;
+            file.set_len(valid_len as u64).map_err(with_context)?;
+            writeln!(
+                std::io::stderr(),
+                "warning: {} is incomplete or damaged after byte {valid_len}, so posts may be \
+                 missing; the remaining {} bytes were moved to {}",
+                path.display(),
+                rest.len(),
+                cut_path.display()
+            )?;
+        }
 
         Ok(Self {
             file,
@@ -79,6 +95,12 @@ impl ItemLog {
     }
 }
 
+/// Returns the first of `KEY.records.cut1`, `KEY.records.cut2` and so on that does not exist.
+fn unused_cut_path(log: &Path) -> PathBuf {
+    let mut paths = (1_u64..).map(|number| log.with_extension(format!("records.cut{number}")));
+    paths.find(|path| !path.exists()).unwrap_or_default()
+}
+
 /// Iterates over the entries of the storage log as pairs of peer name and data, and stops at a
 /// truncated entry.
 fn entries(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -97,9 +119,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_log_entry_is_discarded_on_open() -> Result<(), Failure> {
-        let path = std::env::temp_dir().join(format!("microblog-storage-{}", std::process::id()));
-        let _ = std::fs::remove_file(&path);
+    fn truncated_or_damaged_entry_is_moved_to_another_file() -> Result<(), Failure> {
+        let directory = tempfile::tempdir()?;
+        let path = directory.path().join("ann.records");
         let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("the name is valid"));
         let mut log = ItemLog::open(&path)?;
         log.add(&ann, b"one");
@@ -122,7 +144,17 @@ mod tests {
             (log.items_of(&ann)?, log.items_of(&bob)?),
             (vec!["one".into(), "four".into()], vec!["two".into()])
         );
-        std::fs::remove_file(&path)?;
+        drop(log);
+
+        // With a damaged length, the first entry seems to extend beyond the end of the file.
+        let mut damaged = std::fs::read(&path)?;
+        damaged[1] = 0xff;
+        std::fs::write(&path, &damaged)?;
+        ItemLog::open(&path)?;
+
+        let cut = |name| std::fs::read(directory.path().join(name));
+        assert_eq!(cut("ann.records.cut1")?, b"\x03\x00\x05annthre");
+        assert_eq!(cut("ann.records.cut2")?, damaged);
         Ok(())
     }
 }
