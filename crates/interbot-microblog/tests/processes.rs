@@ -252,6 +252,28 @@ fn server_starts_after_a_kill_while_it_created_a_key_or_certificate() {
 }
 
 #[test]
+#[cfg(unix)]
+fn standard_input_and_default_certificate_of_server_are_refused() {
+    let directory = temp_directory("refusals");
+    let peer = "--name ann --server https://localhost";
+    for (mode, files, cause) in [
+        (peer, "--key -", "standard input"),
+        (peer, "--key /dev/stdin", "standard input"),
+        (peer, "--key ann.key --ca -", "standard input"),
+        ("--serve nowhere", "--key server.key", "--ca <PEM>"),
+    ] {
+        let output = Command::new(PROGRAM)
+            .args(mode.split(' ').chain(files.split(' ')))
+            .current_dir(&directory)
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(cause), "{error}");
+    }
+    std::fs::remove_dir(&directory).expect("no file was created");
+}
+
+#[test]
 fn name_survives_killed_server_until_operator_frees_it() {
     let directory = temp_directory("names");
     let registers = |url: &str, key: &str| {

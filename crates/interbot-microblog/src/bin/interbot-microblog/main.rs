@@ -43,6 +43,7 @@ struct Options {
     /// The secret key file, created if missing. Posts are stored next to it, in FILE.records. A
     /// server stores the registered names in FILE.names.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_standard_input))]
     key: PathBuf,
     /// The server's URL, such as https://blog.example.org:8443.
     #[arg(long, value_name = "URL", required_unless_present_any = ["serve", "free"])]
@@ -54,6 +55,7 @@ struct Options {
         value_name = "PEM",
         default_value = "/etc/ssl/certs/ca-certificates.crt"
     )]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_standard_input))]
     ca: PathBuf,
     /// The UDP address to bind. Port 0 picks a free port.
     #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:0")]
@@ -77,14 +79,32 @@ struct Options {
     /// Print events as JSON lines.
     #[arg(long)]
     json: bool,
-    /// Run the rendezvous server, with HTTPS on this address.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Run the rendezvous server, with HTTPS on this address. Requires --ca.
+    #[arg(long, value_name = "HOST:PORT", requires = "ca")]
     #[arg(conflicts_with_all = ["name", "server", "post", "follow"])]
     serve: Option<String>,
     /// Free a name of the stopped server that has this --key, so that any key can register it.
     #[arg(long, value_name = "NAME", value_parser = BlogName::new)]
     #[arg(conflicts_with_all = ["name", "server", "post", "follow", "serve", "json"])]
     free: Option<BlogName>,
+}
+
+/// Refuses a file that is standard input, because a peer would publish its content.
+fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
+    // The file has many names, such as `/dev/fd/0`, and its own if the input is redirected from it.
+    #[cfg(unix)]
+    let is_same_file = {
+        use std::os::unix::fs::MetadataExt;
+        let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+        id(&path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin")))
+    };
+    #[cfg(not(unix))]
+    let is_same_file = false;
+
+    if is_same_file || path == Path::new("-") {
+        return Err("the lines of standard input are published as posts; name another file");
+    }
+    Ok(path)
 }
 
 #[tokio::main(flavor = "current_thread")]
