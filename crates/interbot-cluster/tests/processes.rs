@@ -263,6 +263,8 @@ fn friends_in_different_clusters_connect_after_a_friend_request() {
     ann.wait("disconnected");
     let error = ann.ask("/msg ben too late\n/quit", "error");
     assert!(text(&error["message"]).ends_with(": too late"), "{error}");
+    assert_eq!(ben.child.wait().unwrap().code(), Some(0));
+    assert_eq!(ann.child.wait().unwrap().code(), Some(1));
     ann.restart();
     ben.restart();
     ann.deliver("ben", &ben, "back again");

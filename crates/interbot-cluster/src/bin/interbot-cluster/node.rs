@@ -66,13 +66,17 @@ impl Node {
     }
 
     /// Waits briefly for the messages that are on their way, and reports those that remain.
+    /// Fails if there are any.
     async fn finish_messages(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + QUIT_TIMEOUT;
         loop {
             self.handle_events_for(QUIT_CHECK_INTERVAL).await?;
             let cluster = self.host.cluster();
             let mut remaining = cluster.unsent_texts().chain(cluster.unconfirmed_texts());
-            if remaining.next().is_none() || Instant::now() >= deadline {
+            if remaining.next().is_none() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
                 break;
             }
         }
@@ -83,7 +87,7 @@ impl Node {
         for (friend, text) in self.host.cluster().unsent_texts() {
             self.report_undelivered(friend, text, "this node quit before the friend answered")?;
         }
-        Ok(())
+        Err(Error::new(ErrorKind::Io, "not every text was acknowledged"))
     }
 
     pub(crate) async fn handle_events_for(&mut self, duration: Duration) -> Result<(), Error> {
