@@ -45,7 +45,12 @@ test("settings and channels survive a restart", async (t) => {
   const chat = await bot.chat("n", "ann", { limits });
   await chat.configure({ hostmask: "ann!tea@bots.example" });
   await assert.rejects(chat.configure({ limits: { line_burst: 0 } }), InvalidArgumentError);
+  // Neither a refused channel nor a refused change of a channel displaces what was accepted.
+  const refuse = (name) =>
+    assert.rejects(chat.updateChannel({ name, max_bans: "100" }), InvalidArgumentError);
+  await Promise.all([refuse("#bad"), refuse("#bad")]);
   await chat.updateChannel({ name: "#tea", apply_bans: true });
+  await refuse("#tea");
   await chat.ban({ mask: "*!*@spam.example", reason: "spam" });
   // A session sets the ban only if it knows the channel and the bot's hostmask.
   let bans = 0;

@@ -115,7 +115,15 @@ class Restart(BotTest):
         bot = await self.open("ann")
         chat = await bot.chat("test", "teabot", limits=LIMITS)
         await chat.configure(hostmask="teabot!tea@bots.example")
+
+        async def refuse(name: str) -> None:
+            with self.assertRaises(interbot.InvalidArgumentError):
+                await chat.update_channel(ChatChannel(name=name, max_bans=-1))
+
+        # Neither a refused channel nor a refused change of a channel displaces what was accepted.
+        await asyncio.gather(refuse("#bad"), refuse("#bad"))
         await chat.update_channel(ChatChannel(name="#tea", apply_bans=True))
+        await refuse("#tea")
         with self.assertRaises(interbot.InvalidArgumentError):
             await chat.configure(limits=ChatLimits(line_burst=0))
         await chat.ban(ChatBanRequest(mask="*!*@spam.example", reason="spam"))
