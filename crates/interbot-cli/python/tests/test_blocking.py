@@ -4,6 +4,7 @@ import os
 import signal
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 
 from support import DEADLINE, temporary_directory
 
@@ -28,7 +29,7 @@ class Blocking(unittest.TestCase):
         with ThreadPoolExecutor(1) as pool, facts.watch() as changes:
             self.assertRaises(interbot.TimeoutError, changes.get, 0.01)
             facts.put("tea", "hot")
-            change = changes.get(DEADLINE)
+            change = changes.get(timedelta(seconds=DEADLINE))
             self.assertEqual(change and change.key, "tea")
             rest = pool.submit(lambda: list(changes))
         self.assertEqual(rest.result(), [])
