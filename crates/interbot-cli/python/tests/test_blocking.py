@@ -52,6 +52,12 @@ class Blocking(unittest.TestCase):
                 self.assertEqual(bool(claim), expected)
                 self.assertEqual(claim.winner and claim.winner.id, self.bot.id)
 
+    def test_claim_with_a_refused_retention_is_not_repeated(self) -> None:
+        with self.assertRaises(interbot.InvalidArgumentError), self.bot.claim("#tea", "1") as claim:
+            claim.done(retention=timedelta(days=7))
+        with self.bot.claim("#tea", "1") as claim:
+            self.assertFalse(claim)
+
 
 class Parity(unittest.TestCase):
     def test_each_class_has_the_methods_of_its_asyncio_form(self) -> None:
