@@ -112,6 +112,7 @@ def function(method: Method) -> str:
         signature.append(f"params: types.{name}Params{default}")
     if method.event:
         call, result = "subscribe", f"Subscription<{annotation(method.event, 'types.')}>"
+        arguments.append(f"arguments[{len(signature)}]")
     else:
         call, result = "request", f"Promise<{annotation(method.result, 'types.')}>"
         signature.append("options?: RequestOptions")
