@@ -17,7 +17,9 @@ fn owner_of_an_embedded_voter_inspects_votes_and_stops() {
         .start_blocking()
         .unwrap();
     bob.run("ready --timeout 90s");
-    wait_until(|| ann.json("rpc health")["thresholds"]["voters"] == 2);
+    for bot in [&ann, &bob] {
+        wait_until(|| bot.json("rpc health")["thresholds"]["voters"] == 2);
+    }
     assert_eq!(bob.json("status")["bot"]["name"], "bob");
     assert!(bob.run("doctor").contains("this bot answers there"));
     assert!(bob.run("rpc recent_events").contains("member_changed"));

@@ -484,6 +484,7 @@ fn repeated_join_does_not_hinder_the_return_after_a_recovery() {
     let mut bob = TestBot::new();
     // The recovery discards this decision, and with it the checkpoint of bob's first invitation.
     ann.run("propose amend voting-period=3d");
+    wait_until(|| ann.json("explain 1")["outcome"] == "passed");
     let join = format!("join --no-listen {}", ann.run("invite --role learner"));
     bob.start(&join);
     bob.run("ready --timeout 90s");

@@ -355,6 +355,7 @@ fn counters_are_not_imported_while_any_member_is_absent() {
     // A member that is admitted and never runs.
     let cleo = interbot::Identity::from_seed([1; 32]).id();
     ann.run(&format!("propose admit {cleo} --name cleo --role learner"));
+    wait_until(|| ann.json("status")["members"] == 3);
     ann.write("scores.json", r#"{"rust": 5}"#);
     ann.run("import facts scores.json");
     ann.fails(

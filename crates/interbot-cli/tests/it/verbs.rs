@@ -179,6 +179,7 @@ fn mistakes_are_explained_with_their_exit_status() {
     let ann = TestBot::create("ann");
     let _twin = ann.admit("twin", "learner");
     ann.run("rename --member twin ann");
+    wait_until(|| !ann.run("members").contains("twin"));
     for (line, status, expected) in [
         ("send ann hello", 2, "ann"),
         ("send bot1 hello", 4, "bot1"),
