@@ -95,7 +95,11 @@ impl Output {
     }
 
     pub(crate) fn warning(self, message: &str) {
-        self.note(&format!("{WARNING}warning:{WARNING:#} {}", escape(message)));
+        self.write_note(&if self.json {
+            escape_json(&serde_json::json!({ "warning": message }).to_string())
+        } else {
+            format!("{WARNING}warning:{WARNING:#} {}", escape(message))
+        });
     }
 
     /// Suggests the next step, unless the output is JSON.
@@ -105,9 +109,12 @@ impl Output {
 
     /// Prints a remark on standard error, unless the output is JSON.
     pub(crate) fn note(self, message: &str) {
-        if self.json {
-            return;
+        if !self.json {
+            self.write_note(message);
         }
+    }
+
+    fn write_note(self, message: &str) {
         if self.queues_notes {
             crate::diagnostics::push(format!("{message}\n").into());
         } else {

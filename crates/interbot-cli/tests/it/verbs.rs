@@ -270,5 +270,6 @@ fn message_without_a_link_and_parent_that_is_no_member_cause_warnings() {
     wait_until(|| process.stderr().contains("is not a member"));
     wait_until(|| ann.try_run("status").is_some());
     ann.fails("send bob hello", 0, "no other member is connected");
+    ann.fails("--json send bob hello", 0, r#"{"warning":"no other member"#);
     ann.fails("history karma rust --kind counter", 2, "no history");
 }
