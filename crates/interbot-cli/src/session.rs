@@ -72,7 +72,8 @@ impl Session {
     }
 
     /// Opens a subscription, prints its events, and calls `after` with each. Returns after `count`
-    /// events, if that is given. Fails with [`ErrorKind::Stopped`] if the subscription ends first.
+    /// events, if that is given, or when the reader has closed the pipe. Fails with
+    /// [`ErrorKind::Stopped`] if the subscription ends first.
     pub(crate) async fn follow<M: Method>(
         &self,
         params: M,
@@ -84,8 +85,11 @@ impl Session {
             .note("Waiting for events. Press Ctrl-C to stop.");
         for _ in 0..count.unwrap_or(u64::MAX) {
             let event = events.next().await.ok_or_else(Error::stopped)?;
-            self.output
-                .print(&event, || describe_event(&event).unwrap_or_default())?;
+            let text = || describe_event(&event).unwrap_or_default();
+            match self.output.try_print(&event, text) {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+                result => result.context("cannot write to standard output")?,
+            }
             after(&event).await?;
         }
         Ok(())

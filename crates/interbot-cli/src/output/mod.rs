@@ -51,7 +51,8 @@ impl Output {
 
     /// Prints `value` as one line of JSON, or else the result of `text`, unless that is empty.
     ///
-    /// Ends the process successfully if the reader has closed the pipe, as `head` does.
+    /// It is no error if the reader has closed the pipe, as `head` does. The command goes on, so
+    /// that its exit status still tells its outcome.
     pub(crate) fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
         check_write(self.try_print(value, text))
     }
@@ -144,7 +145,7 @@ impl Output {
 
 fn check_write(result: io::Result<()>) -> Result<()> {
     match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result.context("cannot write to standard output"),
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::support::{TestBot, wait_until};
+use crate::support::{Process, TestBot, wait_until};
 
 #[test]
 fn put_get_and_delete_keep_types_and_history() {
@@ -124,6 +124,26 @@ fn posts_messages_and_calls_reach_another_bot() {
         4,
         "no other member has registered `dance`",
     );
+}
+
+#[test]
+fn closed_pipe_ends_a_stream_but_hides_no_failure() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    bob.run("send ann hello");
+    ann.write("rows.json", r#"{"": "no key"}"#);
+    for (line, status) in [
+        ("inbox --acknowledge", 0),
+        ("members", 0),
+        ("import facts rows.json --no-wait", 2),
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut process = Process::spawn_with_output(&mut ann.command(line), writer.into());
+        assert_eq!(process.wait(), Some(status), "{line}");
+    }
+    // Nobody has read the message, so it was not acknowledged.
+    assert_eq!(ann.json("inbox -n 1")["body"], "hello");
 }
 
 #[test]
