@@ -2,12 +2,19 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
-use interbot::api::{Error, ErrorKind, Event, Method};
+use interbot::api::{Error, ErrorKind, Event, GetTime, Method};
 use interbot_host::control::Client;
+use tokio::time;
 
 use crate::error::{Context, Result};
 use crate::output::{Output, describe_event};
+
+/// How often a command that has outlasted its timeout checks that the bot still responds.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the bot may take to respond to such a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The running bot, and the format in which its responses are printed.
 pub(crate) struct Session {
@@ -54,6 +61,32 @@ impl Session {
 
     pub(crate) async fn request<M: Method>(&self, params: M) -> Result<M::Output> {
         self.client.request(params).await
+    }
+
+    /// Runs a `command` that has the option `--timeout`. Fails with [`ErrorKind::Timeout`] if the
+    /// bot hangs when that `timeout` has passed, or later.
+    ///
+    /// The command keeps the timeout itself while the bot responds, and can then explain it. It may
+    /// also have work left after its wait, as an import has, so it is not simply cut off.
+    pub(crate) async fn unless_hung(
+        &self,
+        timeout: Duration,
+        command: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let hang = async {
+            time::sleep(timeout).await;
+            // The bot answers this request without waiting for its disk or for other members.
+            let probe = || time::timeout(PROBE_TIMEOUT, self.request(GetTime::new()));
+            while probe().await.is_ok() {
+                time::sleep(PROBE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = command => result,
+            () = hang => Err(Error::new(ErrorKind::Timeout, "the bot does not respond")
+                .with_hint("check whether its process is suspended, or its computer overloaded")),
+        }
     }
 
     /// Sends a request, and prints its result as JSON or as the text that `format` returns.

@@ -17,7 +17,7 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct CatchUpArgs {
     /// How long to wait for the bot to catch up with its neighbours
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// Import even if the bot has not caught up. Undated rows then replace the other members'
     /// values, and their counters are doubled
     #[arg(long, conflicts_with = "timeout")]

@@ -55,8 +55,13 @@ enum FactFormat {
 }
 
 impl ImportFactsArgs {
-    /// Imports the file, which is parsed completely before anything is written.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        let timeout = self.catch_up.timeout;
+        session.unless_hung(timeout, self.import(session)).await
+    }
+
+    /// Imports the file, which is parsed completely before anything is written.
+    async fn import(self, session: &Session) -> Result<()> {
         let mut report = Report::new(
             self.dry_run,
             "Keys that exist or were deleted are skipped (see --overwrite)",

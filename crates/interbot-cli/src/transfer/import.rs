@@ -48,8 +48,13 @@ pub(crate) struct ImportArgs {
 }
 
 impl ImportArgs {
-    /// Imports the file, which is parsed completely before anything is written.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        let timeout = self.catch_up.timeout;
+        session.unless_hung(timeout, self.import(session)).await
+    }
+
+    /// Imports the file, which is parsed completely before anything is written.
+    async fn import(self, session: &Session) -> Result<()> {
         let format = self.format.or(Format::of_file(&self.file));
         let text = read_text(&self.file)?;
         let rows = format

@@ -78,9 +78,9 @@ pub(crate) struct CallArgs {
     /// Call all other members, and print each result
     #[arg(long, conflicts_with = "on")]
     all: bool,
-    /// How long to wait for results [default: 30s]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    timeout: Option<Duration>,
+    /// How long to wait for results
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
+    timeout: Duration,
 }
 
 impl MessagingVerb {
@@ -126,7 +126,11 @@ impl MessagingVerb {
                 session.follow(api::Inbox::new(), count, after).await
             }
 
-            Self::Call(args) => args.execute(session).await,
+            Self::Call(args) => {
+                session
+                    .unless_hung(args.timeout, args.execute(session))
+                    .await
+            }
             Self::Reply {
                 command,
                 result,
@@ -160,7 +164,7 @@ impl CallArgs {
             Some(arguments) => read_value(arguments, self.parse)?,
             None => Json::NULL,
         };
-        let timeout_ms = self.timeout.map(millis);
+        let timeout_ms = Some(millis(self.timeout));
 
         if self.all {
             let request = api::CallAll::new(self.command)

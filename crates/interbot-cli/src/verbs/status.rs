@@ -208,7 +208,7 @@ async fn wait_until_ready(
         }
     };
 
-    session
-        .perform(api::Ready::new().with_timeout_ms(remaining().map(millis)))
-        .await
+    let ready = session.perform(api::Ready::new().with_timeout_ms(remaining().map(millis)));
+    let timeout = remaining().unwrap_or(Duration::MAX);
+    session.unless_hung(timeout, ready).await
 }

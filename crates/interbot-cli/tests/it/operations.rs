@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::support::{TestBot, http, stdout, wait_until};
 
 #[test]
@@ -47,6 +49,25 @@ fn applicant_is_healthy_but_not_ready() {
     let status = |request| http(started["metrics"].as_str().unwrap(), request, "", "").0;
     assert_eq!(["GET /healthz", "GET /readyz"].map(status), [200, 503]);
     bob.fails("ready --timeout 100ms", 6, "error: ");
+}
+
+#[test]
+fn every_timeout_holds_if_the_bot_hangs() {
+    let bot = TestBot::create("ann");
+    let pid = Pid::from_child(&bot.process.as_ref().unwrap().child);
+    kill_process(pid, Signal::STOP).unwrap();
+
+    let lines = [
+        "ready",
+        "call a",
+        "call a --all",
+        "import a -",
+        "import-facts -",
+    ];
+    for mut process in lines.map(|line| bot.spawn(&format!("{line} --timeout 1s"))) {
+        assert_eq!(process.wait(), Some(6), "{}", process.stderr());
+        assert!(process.stderr().contains("the bot does not respond"));
+    }
 }
 
 #[test]
