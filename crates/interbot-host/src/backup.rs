@@ -66,11 +66,18 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::InvalidArgument`] if the file is no backup, is truncated or is
-    /// damaged, with [`ErrorKind::UnsupportedVersion`] if it has another storage format, and with
-    /// [`ErrorKind::NotFound`] or [`ErrorKind::Io`] if it cannot be read.
+    /// Fails with [`ErrorKind::InvalidArgument`] if the file is not a regular file, is no backup,
+    /// is truncated or is damaged, with [`ErrorKind::UnsupportedVersion`] if it has another storage
+    /// format, and with [`ErrorKind::NotFound`] or [`ErrorKind::Io`] if it cannot be read.
     pub fn open(file: impl Into<PathBuf>) -> Result<Self, Error> {
         let file = file.into();
+        // A restore reads the file again, which a pipe does not allow.
+        if file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            let message = format!("{} is not a regular file", file.display());
+            return Err(Error::new(ErrorKind::InvalidArgument, message)
+                .with_hint("if the backup comes from a pipe, save it in a private file first"));
+        }
+
         let (mut reader, header) = Reader::open(&file)?;
         while reader.next_item()?.is_some() {}
         Ok(Self {

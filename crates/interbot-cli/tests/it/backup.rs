@@ -156,6 +156,8 @@ fn truncated_or_foreign_backup_changes_nothing() {
     bot.fails("-d new restore short.backup", 2, "truncated or damaged");
     bot.fails("-d new restore bot/key", 2, "is not a backup");
     bot.fails("-d new restore missing", 4, "cannot read missing");
+    stdout(isolated("mkfifo", &bot.path("")).arg("pipe"));
+    bot.fails("-d new restore pipe", 2, "is not a regular file");
     assert!(!bot.path("new").exists());
 
     let other = bot.run("-d other keygen");
