@@ -133,6 +133,13 @@ pub(crate) fn time(at: UnixMillis) -> String {
     humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since_epoch).to_string()
 }
 
+/// Parses a time as in RFC 3339, from 1970 on. It must have `Z` or an offset, because a local time
+/// would otherwise be taken for UTC.
+pub(crate) fn parse_rfc3339(text: &str) -> Option<UnixMillis> {
+    let time: jiff::Timestamp = text.parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok().map(UnixMillis)
+}
+
 /// Returns the current wall-clock time.
 pub(crate) fn now() -> UnixMillis {
     UnixMillis(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()))

@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use interbot::api::{FormerBot, NamedBot};
 use interbot::data::Quota;
@@ -10,8 +9,7 @@ use interbot::{BotId, Invitation, UnixMillis};
 
 use crate::config::read_text;
 use crate::error::{Context, Result, invalid};
-use crate::output::Output;
-use crate::output::millis;
+use crate::output::{Output, parse_rfc3339};
 
 /// Reads the invitation that `argument` denotes: the text itself, `@FILE`, or `-` for standard
 /// input. White space is removed, because chats and terminals wrap long lines.
@@ -106,13 +104,10 @@ impl MemberList {
         let cutoff_at = match cutoff.trim() {
             "" => None,
             "all" => Some(UnixMillis(0)),
-            time => {
-                let time = humantime::parse_rfc3339_weak(time).map_err(|_| {
-                    invalid("the cutoff must be `all`, or a time such as 2026-05-01T12:00:00Z")
-                })?;
-                let age = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-                Some(UnixMillis(millis(age)))
-            }
+            time => Some(parse_rfc3339(time).ok_or_else(|| {
+                invalid("the cutoff must be `all`, or a time with Z or an offset")
+                    .with_hint("write it like 2026-05-01T12:00:00Z or 2026-05-01T14:00:00+02:00")
+            })?),
         };
         let id = id.parse().map_err(invalid)?;
         self.former_members
@@ -140,7 +135,7 @@ mod tests {
     fn member_list_names_former_members_and_the_quota() {
         let id = interbot::Identity::from_seed([1; 32]).id();
         let mut list = MemberList::default();
-        for cutoff in ["", "all", "1970-01-01T00:00:02Z"] {
+        for cutoff in ["", "all", "1970-01-01 09:00:02.000000+09:00"] {
             list.add(&format!("former {id} {cutoff} # left")).unwrap();
         }
         list.add("quota 10 2000").unwrap();
@@ -148,6 +143,7 @@ mod tests {
         assert!(cutoffs.eq([None, Some(UnixMillis(0)), Some(UnixMillis(2_000))]));
         for line in [
             &format!("former {id} soon"),
+            &format!("former {id} 2026-05-01T12:00:00"),
             "former",
             "quota 10",
             "quota 0 1",

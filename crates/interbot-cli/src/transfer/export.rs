@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
 use interbot::UnixMillis;
@@ -13,7 +12,7 @@ use interbot_host::transfer;
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
 use crate::error::{Context, Result};
-use crate::output::{count, millis};
+use crate::output::{count, millis, now, parse_rfc3339};
 use crate::session::Session;
 use crate::verbs::Kind;
 
@@ -34,23 +33,23 @@ pub(crate) struct ExportArgs {
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
     /// Export what this bot had at an earlier time, including data that is void now: a duration
-    /// ago, such as 2h, or a time in UTC, such as 2026-01-31T18:00:00Z
+    /// ago, such as 2h, or a time with Z or an offset, such as 2026-01-31T18:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<UnixMillis>,
 }
 
 fn parse_time(text: &str) -> std::result::Result<UnixMillis, &'static str> {
-    let time = match humantime::parse_duration(text) {
-        Ok(age) => SystemTime::now().checked_sub(age),
-        Err(_) => humantime::parse_rfc3339_weak(text).ok(),
-    };
-    let time =
-        time.ok_or("expected a duration such as 2h, or a time such as 2026-01-31T18:00:00Z")?;
-    if time > SystemTime::now() {
-        return Err("that is in the future; give the time in UTC");
+    if let Ok(age) = humantime::parse_duration(text) {
+        return Ok(UnixMillis(now().0.saturating_sub(millis(age))));
     }
-    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
-    Ok(UnixMillis(millis(since_epoch.unwrap_or_default())))
+    match parse_rfc3339(text) {
+        Some(time) if time > now() => Err("that is in the future"),
+        Some(time) => Ok(time),
+        None => Err(
+            "expected a duration such as 2h, or a time with Z or an offset, such as \
+             2026-01-31T18:00:00Z",
+        ),
+    }
 }
 
 impl ExportArgs {

@@ -484,4 +484,10 @@ fn export_at_an_earlier_time_has_every_kind_as_it_was() {
     assert_eq!(bot.run("export mixed --at 1h"), "");
     bot.fails("export mixed --at 31d", 2, "reaches back only to");
     bot.fails("export mixed --at 2999-01-01T00:00:00Z", 2, "future");
+    bot.fails("export mixed --at 2026-01-01T00:00:00", 2, "Z or an offset");
+    let nine_hours_earlier = at.replace('Z', "+09:00");
+    assert_eq!(
+        bot.run(&format!("export mixed --at {nine_hours_earlier}")),
+        ""
+    );
 }
