@@ -558,6 +558,25 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     fs::rename(&unfinished, dir.join(name)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
+/// Writes `bytes` durably to the new `file`, which gets its name only once it is complete. Never
+/// replaces a file. If the process is killed, a hidden temporary file can remain beside it.
+pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
+    let create = || -> io::Result<()> {
+        let dir = file.with_file_name(".");
+        // Unlike `tempfile_in`, this gives the file the user's usual permissions.
+        let mut unfinished = tempfile::Builder::new().make_in(&dir, |it| File::create_new(it))?;
+        unfinished.as_file_mut().write_all(bytes)?;
+        unfinished.as_file().sync_all()?;
+        unfinished.persist_noclobber(file)?;
+        // Other systems cannot open a directory.
+        if cfg!(unix) {
+            File::open(dir)?.sync_all()?;
+        }
+        Ok(())
+    };
+    create().context(format_args!("cannot create {}", file.display()))
+}
+
 /// Reads a UTF-8 file, or standard input if `file` is `-`, and removes a byte order mark.
 pub(crate) fn read_text(file: &Path) -> Result<String> {
     let mut bytes = Vec::new();

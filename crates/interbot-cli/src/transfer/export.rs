@@ -1,7 +1,5 @@
 //! Writing the values of a namespace to a file.
 
-use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -11,7 +9,8 @@ use interbot_host::transfer;
 
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
-use crate::error::{Context, Result};
+use crate::config::create_file;
+use crate::error::Result;
 use crate::output::{count, millis, now, parse_rfc3339};
 use crate::session::Session;
 use crate::verbs::Kind;
@@ -91,13 +90,7 @@ impl ExportArgs {
         if file == Path::new("-") {
             return output.raw(text.as_bytes());
         }
-        // Never overwrite a file, and report success only once the export is on the disk.
-        File::create_new(file)
-            .and_then(|mut file| {
-                file.write_all(text.as_bytes())?;
-                file.sync_all()
-            })
-            .context(format_args!("cannot create {}", file.display()))?;
+        create_file(file, text.as_bytes())?;
         output.print(&serde_json::json!({ "exported": rows.len() }), || {
             format!("Exported {}.", count(rows.len() as u64, "entry", "entries"))
         })

@@ -1,7 +1,6 @@
 //! Exporting and verifying proofs of decisions.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,6 +10,7 @@ use interbot::crypto::RustCrypto;
 use interbot::membership::{InvalidProof, Proof};
 use serde_json::json;
 
+use crate::config::create_file;
 use crate::error::{Context, Result, invalid};
 use crate::output::{Output, views};
 use crate::session::Session;
@@ -55,12 +55,10 @@ pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> 
         .await?;
     let bytes = hex::decode(&proof.hex).map_err(invalid)?;
 
-    let shown = file.display();
     // A mistyped name must not overwrite a key.
-    File::create_new(file)
-        .and_then(|mut file| file.write_all(&bytes))
-        .context(format_args!("cannot create {shown}"))?;
+    create_file(file, &bytes)?;
 
+    let shown = file.display();
     let community = &proof.community;
     let checkpoint = proof.checkpoint;
     let result = json!({ "proposal": proposal, "community": community, "checkpoint": checkpoint });

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{TestBot, wait_until};
+use crate::support::{PROGRAM, Process, TestBot, isolated, wait_until};
 
 fn counts(report: &Value) -> Value {
     json!([
@@ -131,6 +131,20 @@ fn export_of_several_pages_imports_unchanged() {
     bot.fails("export first out.csv", 1, "cannot create out.csv");
     bot.run("import second out.csv");
     assert_eq!(bot.json("export second --format json"), json!(values));
+}
+
+#[test]
+fn failed_or_killed_export_leaves_no_file_with_its_name() {
+    let bot = TestBot::create("ann");
+    bot.run(&format!("put facts tea {}", "x".repeat(60_000)));
+    // A write beyond the limit fails if the signal is ignored, and otherwise kills the process.
+    for (trap, status) in [("trap '' XFSZ", Some(1)), ("ulimit -c 0", None)] {
+        let script = format!("{trap}; ulimit -f 20; exec \"$0\" -d bot export facts out");
+        let mut shell = isolated("sh", &bot.path(""));
+        let mut export = Process::spawn(shell.args(["-c", &script, PROGRAM]));
+        assert_eq!(export.wait(), status);
+        assert!(!bot.path("out").exists());
+    }
 }
 
 #[test]
