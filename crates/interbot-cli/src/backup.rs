@@ -9,7 +9,7 @@ use interbot_host::control::Client;
 use interbot_host::{Backup, DataDir};
 use serde_json::json;
 
-use crate::config::Config;
+use crate::config::{Config, named_path};
 use crate::error::{Context, Result, invalid};
 use crate::output::{Output, time};
 use crate::session::connect;
@@ -17,6 +17,7 @@ use crate::session::connect;
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
     /// The file that `interbot backup` has written
+    #[arg(value_parser = named_path())]
     file: PathBuf,
     /// Replace the stored state of the same bot. It is kept in the data directory
     #[arg(long)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::config::{Config, ConfigArgs};
+use crate::config::{Config, ConfigArgs, named_path};
 use crate::error::{Context, EXIT_STATUS_HELP, Result};
 use crate::output::{HEADING, Output};
 use crate::session::Session;
@@ -57,6 +57,7 @@ enum ToolVerb {
     /// The bot may be running. The file is not encrypted, and only its owner can read it.
     Backup {
         /// The file, which must not exist
+        #[arg(value_parser = named_path())]
         file: PathBuf,
     },
     /// Restore a bot from a backup into the data directory
@@ -80,6 +81,7 @@ enum ToolVerb {
     /// Print the man page, or write the pages of all commands
     Man {
         /// Write interbot.1 and a page for each command to this directory
+        #[arg(value_parser = named_path())]
         directory: Option<PathBuf>,
     },
 }

@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, PathBufValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
 use interbot::BotId;
@@ -41,11 +41,12 @@ pub(crate) struct ConfigArgs {
         long,
         global = true,
         env = "INTERBOT_DATA_DIR",
-        value_name = "DIR"
+        value_name = "DIR",
+        value_parser = named_path()
     )]
     data_dir: Option<PathBuf>,
     /// The configuration file [default: config.toml in the data directory]
-    #[arg(long, global = true, env = "INTERBOT_CONFIG", value_name = "FILE")]
+    #[arg(long, global = true, env = "INTERBOT_CONFIG", value_name = "FILE", value_parser = named_path())]
     config: Option<PathBuf>,
 }
 
@@ -90,10 +91,10 @@ pub(crate) struct NetworkArgs {
     )]
     advertise: Vec<String>,
     /// The certificate chain for a wss:// listener, in PEM format
-    #[arg(long, env = "INTERBOT_TLS_CERT", value_name = "FILE")]
+    #[arg(long, env = "INTERBOT_TLS_CERT", value_name = "FILE", value_parser = named_path())]
     tls_cert: Option<PathBuf>,
     /// The private key of that certificate, in PEM format
-    #[arg(long, env = "INTERBOT_TLS_KEY", value_name = "FILE")]
+    #[arg(long, env = "INTERBOT_TLS_KEY", value_name = "FILE", value_parser = named_path())]
     tls_key: Option<PathBuf>,
     /// Dial only through this proxy: socks5://HOST:PORT or socks5://USER:PASSWORD@HOST:PORT
     ///
@@ -577,18 +578,39 @@ pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
     create().context(format_args!("cannot create {}", file.display()))
 }
 
+/// Returns the parser for a path argument that cannot be standard input or output. It refuses `-`,
+/// with which a user means a pipe, and not a file of that name.
+pub(crate) fn named_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match path == Path::new("-") {
+        true => Err("standard input and output cannot be used here; give a path"),
+        false => Ok(path),
+    })
+}
+
+/// Returns the name of an input `file` for a message.
+fn input_name(file: &Path) -> String {
+    match file == Path::new("-") {
+        true => "standard input".into(),
+        false => file.display().to_string(),
+    }
+}
+
+/// Reads a file, or standard input if `file` is `-`.
+pub(crate) fn read_bytes(file: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let result = if file == Path::new("-") {
+        io::stdin().read_to_end(&mut bytes)
+    } else {
+        File::open(file).and_then(|mut file| file.read_to_end(&mut bytes))
+    };
+    result.context(format_args!("cannot read {}", input_name(file)))?;
+    Ok(bytes)
+}
+
 /// Reads a UTF-8 file, or standard input if `file` is `-`, and removes a byte order mark.
 pub(crate) fn read_text(file: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    let (name, result) = if file == Path::new("-") {
-        ("standard input".into(), io::stdin().read_to_end(&mut bytes))
-    } else {
-        let result = File::open(file).and_then(|mut file| file.read_to_end(&mut bytes));
-        (file.display().to_string(), result)
-    };
-    result.context(format_args!("cannot read {name}"))?;
-
-    let mut text = String::from_utf8(bytes).map_err(|error| {
+    let mut text = String::from_utf8(read_bytes(file)?).map_err(|error| {
+        let name = input_name(file);
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = valid.split(|&byte| byte == b'\n').count();
         invalid(format_args!("cannot read {name}: line {line} is not UTF-8"))

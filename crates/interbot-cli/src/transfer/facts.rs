@@ -3,8 +3,7 @@
 //! A *factoid* is a text that chat users store under a key. Keys are stored in a folded form, so
 //! that they match in any case.
 
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
@@ -15,7 +14,8 @@ use serde_json::json;
 use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
 use super::report::Report;
-use crate::error::{Context, Result, invalid};
+use crate::config::read_bytes;
+use crate::error::{Result, invalid};
 use crate::output::{count, now};
 use crate::session::Session;
 
@@ -66,7 +66,7 @@ impl ImportFactsArgs {
             self.dry_run,
             "Keys that exist or were deleted are skipped (see --overwrite)",
         );
-        let facts = self.parse(&read(&self.file)?, &mut report);
+        let facts = self.parse(&read_bytes(&self.file)?, &mut report);
         let facts = facts.map_err(|error| {
             error
                 .context(self.file.display())
@@ -128,17 +128,6 @@ impl ImportFactsArgs {
         add_rejections(report, pack.rejected);
         Ok(pack.facts)
     }
-}
-
-fn read(file: &Path) -> Result<Vec<u8>> {
-    if file != Path::new("-") {
-        return std::fs::read(file).context(format_args!("cannot read {}", file.display()));
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin()
-        .read_to_end(&mut bytes)
-        .context("cannot read standard input")?;
-    Ok(bytes)
 }
 
 /// Reads factoids from rows whose values are exported factoids or plain texts.

@@ -16,7 +16,7 @@ use interbot::{BotId, UnixMillis};
 use serde_json::json;
 
 use super::{proof, recovery};
-use crate::config::read_text;
+use crate::config::{named_path, read_text};
 use crate::error::{Result, invalid};
 use crate::output::{Table, escape_lines, id_prefix, labels, millis, now, time, views};
 use crate::session::Session;
@@ -107,7 +107,7 @@ pub(crate) enum MembershipVerb {
         /// The proposal's number or full id
         proposal: String,
         /// Write the proof to this new file, for `interbot verify`
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = named_path())]
         proof: Option<PathBuf>,
     },
     /// Show the community's rules

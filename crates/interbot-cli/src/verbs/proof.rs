@@ -1,6 +1,5 @@
 //! Exporting and verifying proofs of decisions.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,14 +9,14 @@ use interbot::crypto::RustCrypto;
 use interbot::membership::{InvalidProof, Proof};
 use serde_json::json;
 
-use crate::config::create_file;
-use crate::error::{Context, Result, invalid};
+use crate::config::{create_file, read_bytes};
+use crate::error::{Result, invalid};
 use crate::output::{Output, views};
 use crate::session::Session;
 
 #[derive(Args)]
 pub(crate) struct VerifyArgs {
-    /// The proof, as written by `interbot explain --proof`
+    /// The proof, as written by `interbot explain --proof`, or - for standard input
     file: PathBuf,
     /// The id of the community, as `interbot status` shows it
     #[arg(long, value_name = "ID")]
@@ -31,7 +30,7 @@ pub(crate) struct VerifyArgs {
 impl VerifyArgs {
     pub(crate) fn execute(&self, output: Output) -> Result<()> {
         let shown = self.file.display();
-        let bytes = fs::read(&self.file).context(format_args!("cannot read {shown}"))?;
+        let bytes = read_bytes(&self.file)?;
         let proposal = Proof::verify(&bytes, self.community, self.checkpoint, &RustCrypto)
             .map_err(|error| match error {
                 InvalidProof::UnsupportedVersion(_) => {

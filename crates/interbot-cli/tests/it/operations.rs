@@ -170,6 +170,37 @@ fn systemd_unit_escapes_or_rejects_its_inputs() {
 }
 
 #[test]
+fn dash_is_never_the_name_of_a_file() {
+    let bot = TestBot::create("ann");
+    for line in [
+        "backup -",
+        "restore -",
+        "explain 1 --proof -",
+        "man -",
+        "keygen --data-dir -",
+        "status --config -",
+        "run --tls-cert -",
+        "run --tls-key -",
+    ] {
+        bot.fails(line, 2, "standard input and output cannot be used");
+    }
+
+    // These read standard input, which is empty, or write to standard output.
+    let verify = format!("verify - --community {}", "0".repeat(64));
+    for (line, status, expected) in [
+        (verify.as_str(), 2, "not a valid proof"),
+        ("demo --text -", 2, "the text is empty"),
+        ("run --members - --community c", 2, "lists no members"),
+        ("import facts -", 0, ""),
+        ("import-facts -", 0, ""),
+        ("export facts -", 0, ""),
+    ] {
+        bot.fails(line, status, expected);
+    }
+    assert!(!bot.path("-").exists());
+}
+
+#[test]
 fn version_help_completions_and_man_pages_are_generated() {
     let bot = TestBot::new();
     assert_eq!(
