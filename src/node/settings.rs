@@ -17,6 +17,8 @@ use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of stored addresses. The oldest that is not pinned makes room for a new one.
 const MAX_KNOWN_PEERS: usize = 256;
+/// The earliest cutoff other than 0. It is in 1973, and as a number of seconds in the year 5138.
+const MIN_CUTOFF: u64 = 100_000_000_000;
 
 /// An address of another bot that came from the owner, and not from the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +87,8 @@ impl Settings {
         members: Vec<NamedBot>,
         former_members: &[FormerBot],
     ) -> Result<(), Error> {
-        for FormerBot { id, .. } in former_members {
+        for FormerBot { id, cutoff_at } in former_members {
+            check_cutoff(*cutoff_at)?;
             if *id == local_id || members.iter().any(|member| member.id == *id) {
                 let message = format!("{id} is listed as a former member, but is a member");
                 return Err(Error::new(ErrorKind::InvalidArgument, message));
@@ -339,4 +342,14 @@ impl Settings {
         reader.end()?;
         Ok(settings)
     }
+}
+
+/// Refuses a cutoff that was given in seconds, which would void all of a member's entries.
+pub(super) fn check_cutoff(cutoff: Option<UnixMillis>) -> Result<(), Error> {
+    let Some(UnixMillis(time @ 1..MIN_CUTOFF)) = cutoff else {
+        return Ok(());
+    };
+    let message = format!("the cutoff {time} is before 1974, and would void all entries");
+    Err(Error::new(ErrorKind::InvalidArgument, message)
+        .with_hint("give the time in milliseconds since 1970, not in seconds; 0 voids all"))
 }

@@ -11,6 +11,7 @@ use crate::api::{
     Response,
 };
 use crate::identity::BotId;
+use crate::node::settings::check_cutoff;
 use crate::protocol::membership::{
     Change, Departure, InvalidTransaction, Ledger, MembershipError, SubmissionId,
 };
@@ -401,7 +402,7 @@ fn resolve_change(
             cutoff_at,
         } => {
             let key = members.find(&member)?;
-            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key));
+            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key))?;
             Change::Restrict { key, cutoff }
         }
         ProposedChange::SetRole {
@@ -438,7 +439,7 @@ fn resolve_change(
                 return Err(Error::new(ErrorKind::InvalidState, message)
                     .with_hint("to change which of its entries are void, give a cutoff"));
             }
-            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key));
+            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key))?;
             Change::Remove { key, cutoff }
         }
 
@@ -447,10 +448,11 @@ fn resolve_change(
     Ok((change, String::new()))
 }
 
-const fn resolve_cutoff(given: Option<UnixMillis>, default: UnixMillis) -> UnixMillis {
-    match given {
+fn resolve_cutoff(given: Option<UnixMillis>, default: UnixMillis) -> Result<UnixMillis, Error> {
+    check_cutoff(given)?;
+    Ok(match given {
         None => default,
         Some(UnixMillis(NO_CUTOFF_FROM..)) => UnixMillis(u64::MAX),
         Some(cutoff) => cutoff,
-    }
+    })
 }

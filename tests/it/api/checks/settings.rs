@@ -64,7 +64,9 @@ fn invalid_member_list_is_refused() {
         name: "\n".into(),
         ..named(BOB)
     };
+    let in_seconds = api::FormerBot::new(id(BOB)).with_cutoff_at(UnixMillis(1_700_000_000));
     let requests = requests![
+        api::SetMembers::new(Vec::new()).with_former_members(vec![in_seconds]),
         api::SetMembers::new(Vec::new()).with_former_members(former(ANN)),
         api::SetMembers::new(vec![named(BOB)]).with_former_members(former(BOB)),
         api::SetMembers::new(vec![misnamed]),

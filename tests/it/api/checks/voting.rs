@@ -8,11 +8,14 @@ fn change_must_suit_its_subject() {
     let bob = id(BOB).to_string();
     hosts.ok(ANN, admission(BOB));
     hosts.ok(ANN, api::Propose::new(ProposedChange::remove(&bob, None)));
-    let cutoff = Some(UnixMillis(1));
+    let cutoff = Some(Network::START_TIME);
+    let seconds = Some(UnixMillis(Network::START_TIME.0 / 1_000));
     for (change, expected) in [
         (admission(ANN).change, Some(InvalidState)),
         (ProposedChange::remove(&bob, None), Some(InvalidState)),
         (ProposedChange::remove(&bob, cutoff), None),
+        (ProposedChange::remove(&bob, Some(UnixMillis(0))), None),
+        (ProposedChange::remove(&bob, seconds), Some(InvalidArgument)),
         (ProposedChange::rename("ann", ""), Some(InvalidArgument)),
         (
             ProposedChange::set_role("ann", MemberRole::Learner, cutoff),
@@ -33,9 +36,10 @@ fn removal_keeps_the_cutoff_of_a_reader_and_the_largest_json_integer_means_none(
     let mut hosts = Hosts::founder();
     let bob = id(BOB).to_string();
     hosts.ok(ANN, admission(BOB));
-    let demotion = ProposedChange::set_role(&bob, MemberRole::Reader, Some(UnixMillis(5)));
+    let earlier = Network::START_TIME.0 - 5;
+    let demotion = ProposedChange::set_role(&bob, MemberRole::Reader, Some(UnixMillis(earlier)));
     hosts.ok(ANN, api::Propose::new(demotion));
-    for (given, expected) in [(None, 5), (Some(UnixMillis((1 << 53) - 1)), u64::MAX)] {
+    for (given, expected) in [(None, earlier), (Some(UnixMillis((1 << 53) - 1)), u64::MAX)] {
         let receipt = hosts.ok(ANN, api::Propose::new(ProposedChange::remove(&bob, given)));
         let proposal = hosts.ok(
             ANN,
