@@ -199,6 +199,24 @@ fn commands_list_join_attach_save_leave_and_quit() {
 }
 
 #[test]
+#[cfg(unix)]
+fn key_on_standard_input_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("key");
+    std::fs::write(&path, "").unwrap();
+    for key in ["-", "/dev/stdin", "key"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_interbot-ptpchat"))
+            .args(["--name", "ann", "--dial", "nowhere", "--key", key])
+            .current_dir(&dir)
+            .stdin(std::fs::File::open(&path).unwrap())
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("standard input"), "{error}");
+    }
+}
+
+#[test]
 fn admit_takes_an_id_and_opens_one_channel() {
     let dir = tempfile::tempdir().unwrap();
     let open = |name: &str, extra: &[&str]| {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use chat::Chat;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Parser, ValueEnum};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
@@ -48,6 +49,7 @@ struct Args {
     /// The secret key file, which is created if missing. Without it, each start uses a new
     /// identity.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_standard_input))]
     key: Option<PathBuf>,
     /// A channel to join at the start.
     #[arg(long, value_name = "CHANNEL")]
@@ -67,6 +69,24 @@ struct Args {
 enum Transport {
     Udp,
     Tcp,
+}
+
+/// Refuses a file that is standard input, because the key would be sent to the channel.
+fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
+    // The file has many names, such as `/dev/fd/0`, and its own if the input is redirected from it.
+    #[cfg(unix)]
+    let is_same_file = {
+        use std::os::unix::fs::MetadataExt;
+        let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+        id(&path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin")))
+    };
+    #[cfg(not(unix))]
+    let is_same_file = false;
+
+    if is_same_file || path == Path::new("-") {
+        return Err("the lines of standard input are sent as messages; name another file");
+    }
+    Ok(path)
 }
 
 #[tokio::main(flavor = "current_thread")]
