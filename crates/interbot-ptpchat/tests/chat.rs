@@ -199,6 +199,38 @@ fn commands_list_join_attach_save_leave_and_quit() {
 }
 
 #[test]
+fn quit_waits_for_messages_and_fails_if_one_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |name: &str, extra: &[&str]| {
+        let args = [&["--listen", "127.0.0.1:0", "--closed"], extra].concat();
+        Terminal::open(name, &dir.path().join(name), &args)
+    };
+    let ann = open("ann", &[]);
+    let dial = ["--dial", &ann.address.clone()];
+    let mut bob = open("bob", &dial);
+    bob.wait_for_members(2);
+
+    // In a closed channel, the job learns of Ann and Bob one by one.
+    let mut job = open("job", &dial);
+    job.type_line("hello\n/quit");
+    assert_eq!(job.child.wait().unwrap().code(), Some(0));
+    ann.expect_message("job", "hello");
+    bob.expect_message("job", "hello");
+
+    // Ann is dead but still a member, so she acknowledges nothing.
+    drop(ann);
+    bob.type_line("hello\n/quit");
+    for script in ["hello", "hello\n/leave", "/leave\nhello"] {
+        let mut job = open("job", &[]);
+        job.type_line(&format!("{script}\n/quit"));
+        job.next("refused");
+        assert_eq!(job.child.wait().unwrap().code(), Some(1), "{script}");
+    }
+    bob.next("undelivered");
+    assert_eq!(bob.child.wait().unwrap().code(), Some(1));
+}
+
+#[test]
 #[cfg(unix)]
 fn key_on_standard_input_is_refused() {
     let dir = tempfile::tempdir().unwrap();

@@ -3,17 +3,23 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use base64::Engine;
+use interbot::Instant;
 use interbot_ptpchat::{Attachment, ChatNode, Guid, Ptpchat, PtpchatAction, PtpchatEvent as Event};
 use serde_json::{Value, json};
 
 use crate::dials::Dial;
 use crate::net::{Input, Net};
-use crate::{Args, Clock};
+use crate::{Args, Clock, io_error};
 
 /// Maximum number of held messages, and of attachments that can be saved.
 pub(crate) const MAX_PENDING: usize = 100;
+/// How long held messages still wait once the first other member is known. A message goes only to
+/// the known members, and they accept it only if they know its sender. Each side announces itself
+/// at most once per second.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// A message that the user has entered.
 pub(crate) struct Draft {
@@ -33,8 +39,14 @@ pub(crate) struct Chat {
     pub(crate) joined: Vec<String>,
     /// The members of each channel, as last reported to the user.
     members: BTreeMap<String, Vec<ChatNode>>,
-    /// Messages that the user entered while their channel had no other member.
+    /// Messages that the user entered while their channel had no other member, or behind those.
     pub(crate) held: Vec<Draft>,
+    /// When to send the held messages of the channels in which a member has been found.
+    pub(crate) release_at: Option<Instant>,
+    /// The recipients of the sent copies that are neither acknowledged nor reported, by message id.
+    pub(crate) unacked: BTreeMap<Guid, ChatNode>,
+    /// Whether any of the user's messages was refused, given up or reported as undelivered.
+    pub(crate) has_lost_message: bool,
     /// The latest received attachments, by the numbers that `/save` takes.
     pub(crate) attachments: BTreeMap<u64, Attachment>,
     pub(crate) is_quitting: bool,
@@ -51,6 +63,9 @@ impl Chat {
             dials,
             members: BTreeMap::new(),
             held: Vec::new(),
+            release_at: None,
+            unacked: BTreeMap::new(),
+            has_lost_message: false,
             attachments: BTreeMap::new(),
             is_quitting: false,
         }
@@ -68,11 +83,13 @@ impl Chat {
         self.emit("listening", fields, [text])
     }
 
-    /// Waits for the network or the node's next deadline. This method is cancel safe.
+    /// Waits for the network or the next deadline. This method is cancel safe.
     pub(crate) async fn handle_next_input(&mut self) {
+        let wake_at = self.node.wake_at();
+        let wake_at = self.release_at.map_or(wake_at, |at| at.min(wake_at));
         let input = tokio::select! {
             input = self.net.next() => Some(input),
-            () = self.clock.sleep_until(self.node.wake_at()) => None,
+            () = self.clock.sleep_until(wake_at) => None,
         };
 
         let now = self.clock.now();
@@ -87,6 +104,7 @@ impl Chat {
 
     /// Executes all pending actions of the state machine, and reports nodes that do not respond.
     pub(crate) async fn execute_actions(&mut self) -> io::Result<()> {
+        self.release_held()?;
         while let Some(action) = self.node.poll() {
             match action {
                 PtpchatAction::Send(to, bytes) => self.net.send(to, bytes).await,
@@ -119,8 +137,48 @@ impl Chat {
     pub(crate) fn leave(&mut self, channel: &str) -> bool {
         self.joined.retain(|joined| joined != channel);
         self.members.remove(channel);
-        self.held.retain(|draft| draft.channel != channel);
         self.node.leave(self.clock.now(), channel).is_ok()
+    }
+
+    pub(crate) fn is_holding_for(&self, channel: &str) -> bool {
+        self.held.iter().any(|draft| draft.channel == channel)
+    }
+
+    /// Sends the held messages that are due.
+    fn release_held(&mut self) -> io::Result<()> {
+        let now = self.clock.now().instant;
+        if self.release_at.take_if(|at| *at <= now).is_none() {
+            return Ok(());
+        }
+
+        let is_due = |draft: &mut Draft| has_others(self.members.get(&draft.channel));
+        let drafts: Vec<_> = self.held.extract_if(.., is_due).collect();
+        for draft in drafts {
+            let result = self.send(draft);
+            self.has_lost_message |= result.is_err();
+            self.report(result)?;
+        }
+        Ok(())
+    }
+
+    /// Discards and reports the held messages of the channels that this node has left.
+    pub(crate) fn give_up_held(&mut self) -> io::Result<()> {
+        let is_left = |draft: &mut Draft| !self.joined.contains(&draft.channel);
+        let drafts: Vec<_> = self.held.extract_if(.., is_left).collect();
+        for Draft { channel, .. } in drafts {
+            self.has_lost_message = true;
+            let message = format!("a held message was not sent to {channel}");
+            self.report(Err(io_error(message)))?;
+        }
+        Ok(())
+    }
+
+    /// Reports the copies that no neighbour has acknowledged as undelivered.
+    pub(crate) fn give_up_unacked(&mut self) -> io::Result<()> {
+        for (id, to) in std::mem::take(&mut self.unacked) {
+            self.handle_event(Event::Undelivered(to, id))?;
+        }
+        Ok(())
     }
 
     fn handle_event(&mut self, event: Event) -> io::Result<()> {
@@ -171,8 +229,13 @@ impl Chat {
                 });
                 self.emit("message", fields, lines)
             }
-            Event::Acked(to, id) => self.emit("acked", delivery(&to, id), []),
+            Event::Acked(to, id) => {
+                self.unacked.remove(&id);
+                self.emit("acked", delivery(&to, id), [])
+            }
             Event::Undelivered(to, id) => {
+                self.unacked.remove(&id);
+                self.has_lost_message = true;
                 let text = format!(
                     "error: a message could not be delivered to {}",
                     display_name(&to)
@@ -188,8 +251,13 @@ impl Chat {
         }
     }
 
-    /// Reports who has joined or left a channel, and sends the messages that were held for it.
+    /// Reports who has joined or left a channel, and schedules the messages that are held for it.
     fn handle_members(&mut self, channel: String, members: Vec<ChatNode>) -> io::Result<()> {
+        let is_first_found = members.len() > 1 && !has_others(self.members.get(&channel));
+        if is_first_found && self.is_holding_for(&channel) {
+            self.release_at = Some(self.clock.now().instant + SETTLING_TIME);
+        }
+
         let lines: Vec<String> = match self.members.insert(channel.clone(), members.clone()) {
             None => vec![format!("joined {channel}")],
             Some(before) => {
@@ -208,19 +276,7 @@ impl Chat {
             "channel",
             json!({"channel": channel, "members": ids}),
             lines,
-        )?;
-
-        if members.len() > 1 {
-            let drafts: Vec<_> = self
-                .held
-                .extract_if(.., |draft| draft.channel == channel)
-                .collect();
-            for draft in drafts {
-                let result = self.send(draft);
-                self.report(result)?;
-            }
-        }
-        Ok(())
+        )
     }
 
     fn handle_join_request(&mut self, channel: &str, node: &ChatNode) -> io::Result<()> {
@@ -281,6 +337,11 @@ impl Chat {
         }
         Ok(())
     }
+}
+
+/// Returns `true` if a channel's member list has more than this node.
+fn has_others(members: Option<&Vec<ChatNode>>) -> bool {
+    members.is_some_and(|members| members.len() > 1)
 }
 
 /// Returns a node's name, or the start of its id if the name is not known.

@@ -38,6 +38,10 @@ fn invalid(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidArgument, message)
 }
 
+fn too_many_messages() -> Error {
+    Error::new(ErrorKind::Busy, "too many messages are waiting to be sent")
+}
+
 impl Chat {
     /// Executes a line from standard input, and prints the result.
     pub(crate) fn handle_line(&mut self, line: &str) -> io::Result<()> {
@@ -50,7 +54,8 @@ impl Chat {
             None if line.trim().is_empty() => Ok(Reply::Silent),
             None => self.send_to_current(line, Vec::new()),
         };
-        self.report(result)
+        self.report(result)?;
+        self.give_up_held()
     }
 
     pub(crate) fn report(&self, result: Result<Reply, Error>) -> io::Result<()> {
@@ -148,11 +153,15 @@ impl Chat {
         text: &str,
         attachments: Vec<Attachment>,
     ) -> Result<Reply, Error> {
-        self.send(Draft {
-            channel: self.current()?,
-            text: text.into(),
-            attachments,
-        })
+        let result = self.current().and_then(|channel| {
+            self.send(Draft {
+                channel,
+                text: text.into(),
+                attachments,
+            })
+        });
+        self.has_lost_message |= result.is_err();
+        result
     }
 
     /// Sends a message, or holds it if its channel has no other reachable member.
@@ -162,27 +171,40 @@ impl Chat {
             text,
             attachments,
         } = &draft;
+        // A message must not overtake those that are about to be released.
+        if self.release_at.is_some() && self.is_holding_for(channel) {
+            return self.hold(draft, "the message waits behind earlier ones".into());
+        }
+
         let copies = self
             .node
-            .send_message(self.clock.now(), channel, text, attachments);
-        if !copies.map_err(invalid)?.is_empty() {
+            .send_message(self.clock.now(), channel, text, attachments)
+            .map_err(invalid)?;
+        if !copies.is_empty() {
+            self.unacked
+                .extend(copies.into_iter().map(|(to, id)| (id, to)));
             return Ok(Reply::Silent);
         }
 
         let is_alone = |summary: &ChannelSummary| {
             summary.is_joined && summary.name == *channel && summary.members == 1
         };
-        if self.held.len() >= MAX_PENDING || !self.node.channels().iter().any(is_alone) {
-            return Err(Error::new(
-                ErrorKind::Busy,
-                "too many messages are waiting to be sent",
-            ));
+        if !self.node.channels().iter().any(is_alone) {
+            return Err(too_many_messages());
         }
 
         let line = format!("no other member of {channel} is reachable; the message waits for one");
+        self.hold(draft, line)
+    }
+
+    fn hold(&mut self, draft: Draft, line: String) -> Result<Reply, Error> {
+        if self.held.len() >= MAX_PENDING {
+            return Err(too_many_messages());
+        }
+
         let reply = Reply::Event {
             name: "held",
-            fields: json!({"channel": channel}),
+            fields: json!({"channel": draft.channel}),
             lines: vec![line],
         };
         self.held.push(draft);

@@ -27,6 +27,8 @@ use net::Net;
 
 /// The target number of directly connected peers. The node looks for more while it has fewer.
 const TARGET_NEIGHBOURS: usize = 8;
+/// How long `/quit` waits for messages to be sent and acknowledged.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node keeps running before it exits, to tell the other members that it is leaving.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
@@ -172,14 +174,19 @@ async fn run(args: Args) -> Result<(), Error> {
             .map_err(|error| Error::new(ErrorKind::InvalidArgument, error).context("--join"))?;
     }
 
-    let chat = Chat::new(args, node, net, clock, dials);
-    converse(chat, address)
+    let mut chat = Chat::new(args, node, net, clock, dials);
+    converse(&mut chat, address)
         .await
-        .map_err(|error| io_error(error).context("cannot print"))
+        .map_err(|error| io_error(error).context("cannot print"))?;
+
+    if chat.is_quitting && chat.has_lost_message {
+        return Err(io_error("not every message was delivered"));
+    }
+    Ok(())
 }
 
 /// Runs the chat until the user quits, and then leaves all channels.
-async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
+async fn converse(chat: &mut Chat, address: SocketAddr) -> io::Result<()> {
     chat.start(address)?;
 
     let (line_sender, mut lines) = tokio::sync::mpsc::channel(1);
@@ -205,7 +212,22 @@ async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
         }
     }
 
+    // A script enters its message and `/quit` before any other member has been found.
+    let end = tokio::time::Instant::now() + QUIT_TIMEOUT;
+    while chat.is_quitting {
+        chat.execute_actions().await?;
+        if chat.held.is_empty() && chat.unacked.is_empty() {
+            break;
+        }
+        tokio::select! {
+            () = chat.handle_next_input() => {}
+            () = tokio::time::sleep_until(end) => break,
+            _ = &mut interrupt => break,
+        }
+    }
+
     chat.leave_all();
+    chat.give_up_held()?;
     let end = tokio::time::Instant::now() + SHUTDOWN_GRACE;
     loop {
         chat.execute_actions().await?;
@@ -213,7 +235,7 @@ async fn converse(mut chat: Chat, address: SocketAddr) -> io::Result<()> {
             .await
             .is_err()
         {
-            return Ok(());
+            return chat.give_up_unacked();
         }
     }
 }
