@@ -16,7 +16,9 @@ use super::events::DataEvent;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::protocol::data::sync::{Initiator, SyncOutcome, SyncProgress, SyncStore};
+use crate::protocol::data::sync::{
+    Initiator, MAX_DIFF_ESTIMATE, SyncOutcome, SyncProgress, SyncStore,
+};
 use crate::protocol::data::{EntryStore, EntryVersion, SignedEntry};
 use crate::time::Instant;
 
@@ -42,9 +44,6 @@ const MAX_QUEUED_RESPONSES: usize = 128;
 /// Number of surplus local entries up to which the first request of a session is sized for them. A
 /// greater surplus is probably out of date, because the neighbour is fetching the entries itself.
 const MAX_TRUSTED_SURPLUS: u64 = 64;
-/// Maximum number of missing entries for which the first requests of a session are sized. It is
-/// about what the initiator requests in one round trip.
-const MAX_TRUSTED_DEFICIT: u64 = 4_096;
 /// Number of received entries between two [`DataEvent::Progress`] events.
 const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
 
@@ -95,10 +94,8 @@ impl SyncSession {
             remote.abs_diff(local)
         };
 
-        // The announced count is only a claim. Taking a huge one at its word would split the tree
-        // into millions of empty subtrees, and request each. If more entries really are missing,
-        // the first responses say so.
-        let diff_estimate = diff_estimate.min(MAX_TRUSTED_DEFICIT) as u32;
+        // The announced count is only a claim.
+        let diff_estimate = diff_estimate.min(MAX_DIFF_ESTIMATE.into()) as u32;
 
         let mut initiator = Initiator::default();
         let mut requests = Vec::new();

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::checked::CheckedStore;
-use super::{Initiator, ReceivedEntry, SyncOutcome, SyncStore};
+use super::{Initiator, MAX_DIFF_ESTIMATE, ReceivedEntry, SyncOutcome, SyncStore};
 use crate::convention::{Output, UsageError};
 use crate::wire::DecodeError;
 
@@ -46,12 +46,13 @@ impl SyncInitiator {
     ///
     /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
     /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
-    /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
+    /// saves one round trip. A bad one costs bandwidth but does not affect correctness. One above
+    /// 4,096 counts as 4,096.
     #[must_use]
     pub fn new(store: &mut impl SyncStore, diff_estimate: u32) -> Self {
         let mut initiator = Initiator::default();
         let mut requests = Vec::new();
-        initiator.start(store, diff_estimate, &mut requests);
+        initiator.start(store, diff_estimate.min(MAX_DIFF_ESTIMATE), &mut requests);
         Self {
             initiator: Some(initiator),
             actions: requests.into_iter().map(SyncAction::Send).collect(),

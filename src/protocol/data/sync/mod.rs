@@ -39,6 +39,13 @@ pub const MAX_SYNC_MESSAGE_LEN: usize = 16_128;
 /// of a response.
 pub const MAX_SYNC_PAYLOAD_LEN: usize = MAX_SYNC_MESSAGE_LEN - 64;
 
+/// Maximum number of differences for which the first requests of a session are sized. It is about
+/// what the initiator requests in one round trip.
+///
+/// Taking a huge estimate at its word would split the tree into millions of empty subtrees, and
+/// request each. If more entries really differ, the first responses say so.
+pub(crate) const MAX_DIFF_ESTIMATE: u32 = 4_096;
+
 /// Returns `true` if `payload` has a length that a sync message can carry.
 fn has_valid_length(payload: &[u8]) -> bool {
     (1..=MAX_SYNC_PAYLOAD_LEN).contains(&payload.len())

@@ -36,6 +36,17 @@ fn response_is_refused_until_earlier_entries_are_merged() {
 }
 
 #[test]
+fn estimate_above_4_096_does_not_change_first_requests() {
+    let first_requests = |diff_estimate| {
+        let mut session = SyncInitiator::new(&mut TestStore::new([]), diff_estimate);
+        core::iter::repeat_with(|| session.poll())
+            .take_while(|output| *output != IDLE)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(first_requests(u32::MAX), first_requests(4_096));
+}
+
+#[test]
 fn malformed_response_ends_session_once() {
     let mut local = TestStore::new([entry(1, 1)]);
     let mut session = SyncInitiator::new(&mut local, 0);
