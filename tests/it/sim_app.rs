@@ -269,13 +269,17 @@ fn error_of_application_fails_run() {
 
 #[test]
 fn endless_wait_and_busy_loop_fail_run() {
+    let silent_since = Cell::new(interbot::Instant::ZERO);
     let stalled = failure(async |sim| {
         let ann = sim.create("ann").await;
         sim.set_stall_limit(10 * SECOND);
-        sim.sleep(60 * SECOND).await;
+        // The unused part of a timeout does not extend the limit.
+        sim.timeout(600 * SECOND, sim.sleep(60 * SECOND)).await;
+        silent_since.set(sim.now());
         ann.topic::<()>("silence").subscribe().next().await;
     });
     assert!(stalled.cause.starts_with("stalled"), "{stalled}");
+    assert!(stalled.at <= silent_since.get() + 10 * SECOND, "{stalled}");
     assert!(
         stalled.timeline.contains("subscribe topic=\"silence\""),
         "{stalled}"

@@ -1,8 +1,9 @@
 //! The main loop of a simulation, and waiting in virtual time.
 
 use alloc::format;
-use alloc::rc::Rc;
+use alloc::rc::{Rc, Weak};
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::future::poll_fn;
 use core::pin::pin;
@@ -28,8 +29,11 @@ const CONDITION_INTERVAL: Duration = Duration::from_millis(250);
 /// keep such a run going forever.
 pub(super) struct Watchdog {
     limit: Duration,
-    /// When the test was last polled, or the end of its longest sleep if that is later.
-    idle_since: Instant,
+    /// When the test was last polled.
+    polled_at: Instant,
+    /// The deadlines of the test's sleeps. Each sleep owns its deadline, so one that is dropped
+    /// early, as by [`Sim::timeout`], no longer counts.
+    sleeps: Vec<Weak<Instant>>,
     is_test_running: bool,
 }
 
@@ -37,9 +41,19 @@ impl Default for Watchdog {
     fn default() -> Self {
         Self {
             limit: Duration::from_secs(3600),
-            idle_since: Instant::ZERO,
+            polled_at: Instant::ZERO,
+            sleeps: Vec::new(),
             is_test_running: false,
         }
+    }
+}
+
+impl Watchdog {
+    /// Returns the time after which the test has stalled, unless it is polled again.
+    fn deadline(&mut self) -> Instant {
+        self.sleeps.retain(|sleep| sleep.strong_count() > 0);
+        let ends = self.sleeps.iter().filter_map(Weak::upgrade).map(|end| *end);
+        ends.fold(self.polled_at, Instant::max) + self.limit
     }
 }
 
@@ -107,27 +121,28 @@ impl Sim {
     /// Keepalives and gossip are simulated throughout, so use [`fast_forward`](Self::fast_forward)
     /// to skip days.
     pub async fn sleep(&self, duration: Duration) {
-        let deadline = self.now() + duration;
+        let deadline = Rc::new(self.now() + duration);
+
+        // A test that sleeps is not stalled. The sleeps of other tasks do not count, because a
+        // periodic task would keep the watchdog quiet forever.
+        if self.world().watchdog.is_test_running {
+            self.world().watchdog.sleeps.push(Rc::downgrade(&deadline));
+        }
+
         let mut is_registered = false;
         poll_fn(|cx| {
             let world = &mut *self.world();
             // The first poll is always pending, so that even a sleep of zero lets all tasks run.
-            if is_registered && world.net.now() >= deadline {
+            if is_registered && world.net.now() >= *deadline {
                 return Poll::Ready(());
             }
 
             is_registered = true;
             world
                 .timers
-                .entry(deadline)
+                .entry(*deadline)
                 .or_default()
                 .push(cx.waker().clone());
-
-            // A test that sleeps is not stalled. The sleeps of other tasks do not count, because a
-            // periodic task would keep the watchdog quiet forever.
-            if world.watchdog.is_test_running {
-                world.watchdog.idle_since = world.watchdog.idle_since.max(deadline);
-            }
             Poll::Pending
         })
         .await;
@@ -253,17 +268,15 @@ impl Sim {
 impl World {
     fn set_test_running(&mut self, is_running: bool) {
         self.watchdog.is_test_running = is_running;
-        self.watchdog.idle_since = self.watchdog.idle_since.max(self.net.now());
+        self.watchdog.polled_at = self.net.now();
     }
 
     /// Advances the time to the next event of the network or the next timer, and processes it.
     fn advance(&mut self) -> Result<(), String> {
         let timer = self.timers.keys().next().copied();
-        let Watchdog {
-            limit, idle_since, ..
-        } = self.watchdog;
         let next = self.net.next_event_at().into_iter().chain(timer).min();
-        let Some(next) = next.filter(|next| *next <= idle_since + limit) else {
+        let Some(next) = next.filter(|next| *next <= self.watchdog.deadline()) else {
+            let limit = self.watchdog.limit;
             return Err(format!(
                 "stalled: the test has waited for {limit:?} of virtual time, which is the limit set \
                  by `Sim::set_stall_limit`"
