@@ -19,6 +19,12 @@ impl Instant {
     /// The origin of the host's monotonic clock.
     pub const ZERO: Self = Self(0);
 
+    /// The latest time that is accepted from a host's clock.
+    ///
+    /// A deadline that overflows saturates at the maximum. If the clock could reach that, such a
+    /// deadline would be due again as soon as it was set.
+    pub(crate) const LATEST_READING: Self = Self(u64::MAX - 1);
+
     /// Creates an instant from nanoseconds since the origin of the host's clock.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
@@ -99,6 +105,14 @@ pub struct Now {
     pub instant: Instant,
     /// The wall-clock time, which is used for timestamps.
     pub wall: UnixMillis,
+}
+
+impl Now {
+    /// Limits the monotonic time to [`Instant::LATEST_READING`].
+    pub(crate) fn clamped(self) -> Self {
+        let instant = self.instant.min(Instant::LATEST_READING);
+        Self { instant, ..self }
+    }
 }
 
 /// Serialises a duration as whole milliseconds, for `#[serde(with)]`.

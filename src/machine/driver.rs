@@ -46,15 +46,6 @@ pub(super) trait Standalone: StateMachine + Sized {
     fn step(driver: &mut Driver<Self>) -> Option<()>;
 }
 
-/// Keeps the monotonic clock below its maximum.
-///
-/// A deadline that overflows saturates at that maximum. If the clock could reach it, such a
-/// deadline would be due again as soon as it was set.
-pub(super) fn clamp(now: Now) -> Now {
-    let instant = now.instant.min(Instant::from_nanos(u64::MAX - 1));
-    Now { instant, ..now }
-}
-
 /// An open link.
 #[derive(Clone, Copy)]
 pub(super) struct PeerLink {
@@ -152,7 +143,7 @@ impl<M: Standalone> Driver<M> {
     /// Advances the clocks, makes `call`, and queues all actions that result.
     pub(super) fn run<R>(&mut self, now: Now, call: impl FnOnce(&mut Self) -> R) -> R {
         // The monotonic clock never moves backwards, whatever the host passes.
-        let instant = self.now.instant.max(clamp(now).instant);
+        let instant = self.now.instant.max(now.clamped().instant);
         let previous = WallClock {
             sampled_at: self.now.instant,
             sample: self.now.wall,

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 
 use bytes::Bytes;
 
-use super::driver::{Driver, PeerLink, Standalone, clamp};
+use super::driver::{Driver, PeerLink, Standalone};
 use super::{GossipAction, GossipInput};
 use crate::convention::{Output, UsageError};
 use crate::crypto::CryptoProvider;
@@ -51,7 +51,7 @@ impl HeadGossip {
         now: Now,
         items: impl IntoIterator<Item = StorageItem>,
     ) -> Self {
-        let now = clamp(now);
+        let now = now.clamped();
         let mut items: StoredState = items.into_iter().collect();
 
         let stored = items.get(Heads::STORAGE_KEY);

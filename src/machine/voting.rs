@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::driver::{Driver, PeerLink, Standalone, clamp};
+use super::driver::{Driver, PeerLink, Standalone};
 use super::{GossipAction, GossipInput};
 use crate::convention::{Output, Refusal, UsageError};
 use crate::crypto::CryptoProvider;
@@ -137,7 +137,7 @@ impl Voting {
         now: Now,
         items: impl IntoIterator<Item = StorageItem>,
     ) -> Result<Self, UsageError> {
-        let now = clamp(now);
+        let now = now.clamped();
         let mut items: StoredState = items.into_iter().collect();
         if let Some(version) = items.other_format() {
             return Err(UsageError::StorageFormat(version));

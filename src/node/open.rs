@@ -238,7 +238,7 @@ impl Node {
             options,
             identity,
             &Zeroizing::new(seed),
-            now,
+            now.clamped(),
             items.into_iter().collect(),
         )
     }

@@ -154,11 +154,7 @@ impl Core {
     /// Advances the monotonic clock. It never decreases, and stays below the maximum `Instant` so
     /// that a deadline which has saturated there never fires.
     pub(super) fn advance_time(&mut self, now: Instant) {
-        let instant = self
-            .now
-            .instant
-            .max(now)
-            .min(Instant::from_nanos(u64::MAX - 1));
+        let instant = self.now.instant.max(now).min(Instant::LATEST_READING);
         self.now = Now {
             instant,
             wall: self.wall_clock.at(instant),

@@ -207,6 +207,26 @@ fn clock_at_maximum_value_does_not_cause_busy_loop() {
 }
 
 #[test]
+fn node_that_is_opened_at_maximum_clock_value_becomes_idle() {
+    let now = interbot::Now {
+        instant: Instant::from_nanos(u64::MAX),
+        wall: interbot::UnixMillis(1_800_000_000_000),
+    };
+    let mut node = interbot::Node::open(fixed_members(&[1]), &identity(1), [9; 32], now, [])
+        .expect("the options are valid");
+    for _ in 0..100 {
+        match node.poll() {
+            Output::Do(Action::Persist { id, .. }) => {
+                node.handle(now, Input::Persisted(id)).unwrap();
+            }
+            Output::Do(_) => {}
+            Output::Idle { .. } => return,
+        }
+    }
+    panic!("the node keeps writing");
+}
+
+#[test]
 fn clock_going_backwards_is_clamped() {
     // Returns all outputs of a node whose host passes the time `earlier` after it has passed 10 s.
     let run = |earlier: Instant| {
