@@ -407,6 +407,8 @@ pub mod merkle {
     //!   the transport must keep the two kinds apart.
     //! - The caller provides timeouts, and authenticates the peer and the entries. A session proves
     //!   only that the entries are in the responder's tree.
+    //! - If two keys differ only in their last bit, as hashes never do, their payloads together
+    //!   must not exceed [`MAX_SYNC_PAYLOAD_LEN`]. Otherwise the session can be aborted.
     //! - A session never removes a key. Represent a deletion as a tombstone with a newer version.
     //!
     //! Either tree may change during a session. An interrupted session loses nothing: the next one

@@ -60,6 +60,9 @@ pub enum Input {
     Loaded(Bytes, Option<Bytes>),
     /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect,
     /// so a host with a fixed tick can pass one on every tick.
+    ///
+    /// Keep such a tick at 1 s or less. Three voters that tick together need about 6 ticks for a
+    /// decision at 1 s and 40 at 10 s, and may never decide at 60 s.
     Timeout,
     /// The host has a problem that the bot's owner should know about. The node passes it to the
     /// subscriptions to [`api::Events`].

@@ -71,6 +71,10 @@ pub struct Limits {
     /// Each KiB of a post counts as an additional post, and excess posts are dropped. The local bot
     /// publishes at most half of this, and delays further posts. All members must use the same
     /// value. It is lowered to half of what [`link_message_rate`](Self::link_message_rate) allows.
+    ///
+    /// The local bot counts a post only after publishing it. Under a low limit, a large post can
+    /// thus be confirmed and then dropped by the others, who see a gap. With a limit of 20, that
+    /// happens to a post of 21 kB.
     pub max_author_posts: usize,
     /// Maximum number of actions that may wait in the node's output queue for the host
     /// to poll them. Defaults to 65,536.

@@ -47,7 +47,8 @@ use trie::Trie;
 ///
 /// Keys should be outputs of a keyed hash, so that peers cannot choose them. Chosen keys do not
 /// affect correctness or the depth of other keys, but can lengthen their own paths to 256 branches
-/// and use up to 2,100 bytes per entry.
+/// and use up to 2,100 bytes per entry. Two that differ only in their last bit can also
+/// [prevent a sync](crate::merkle#requirements).
 ///
 /// # Examples
 ///
