@@ -29,7 +29,8 @@ def decode(hint: Any, value: Any) -> Any:
     """
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if value is None:
-        return None
+        # A flag that is not set can be omitted.
+        return False if hint is bool else None
     if origin is list:
         return [decode(arguments[0], item) for item in value]
     if origin is dict:
@@ -49,6 +50,6 @@ def _matches(hint: Any, value: Any) -> bool:
     return isinstance(value, dict) and all(
         value.get(field.name) == field.default
         if typing.get_origin(field.type) is Literal and isinstance(field.default, str)
-        else json_name(field) in value or field.default is None
+        else json_name(field) in value or field.default is None or field.type is bool
         for field in dataclasses.fields(hint)
     )

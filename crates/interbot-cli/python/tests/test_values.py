@@ -13,7 +13,9 @@ from typing import Any
 from support import BotTest, first
 
 import interbot
+from interbot._codec import decode
 from interbot._json import encode, parse
+from interbot.types import ChatFact
 
 
 @dataclasses.dataclass
@@ -26,6 +28,10 @@ def nested(levels: int) -> Any:
 
 
 class Encoding(unittest.TestCase):
+    def test_omitted_flag_is_false(self) -> None:
+        fact = decode(ChatFact | None, {"key": "tea", "text": "hot", "by": "ann"})
+        self.assertEqual(fact, ChatFact(key="tea", text="hot", by="ann", locked=False))
+
     def test_value_that_json_would_change_is_refused(self) -> None:
         cycle: list[Any] = []
         cycle += [cycle, cycle]
