@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bans::{CaseMapping, Mask};
+use crate::bans::CaseMapping;
 use crate::message::Message;
 
 json_types! {
@@ -20,7 +20,7 @@ json_types! {
         #[serde(default)]
         pub protocol: Protocol,
         /// The bot's `nick!user@host`. Bans by host are not set until it is known.
-        pub hostmask: Option<Mask>,
+        pub hostmask: Option<String>,
         /// The bot's services account if it is logged in, or its Matrix user id.
         pub account: Option<String>,
         /// The bot's IRC real name. Bans by real name are not set unless it is known.
@@ -32,9 +32,10 @@ json_types! {
         /// A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
         /// by nickname. Bans by host are set only if each list has a hostmask, bans by account only
         /// if each has an account, and bans by real name only if each has a real name. An empty
-        /// list prevents all bans.
+        /// list prevents all bans. So does a mask that is malformed or an unknown extban, which a
+        /// `log` event then names.
         #[serde(default)]
-        pub owners: Vec<Vec<Mask>>,
+        pub owners: Vec<Vec<String>>,
         /// The server's `CASEMAPPING`. Defaults to `rfc1459`.
         #[serde(default)]
         pub case_mapping: CaseMapping,

@@ -119,7 +119,9 @@ def test_bot_opens_no_port_unless_it_is_told_to(testbed, server):
 
 
 def test_bot_answers_although_the_program_refuses_its_settings(server):
-    start(server, "eggdrop", "egg", once=True, more="set interbot(protected) ann=a,b")
+    # A script that is newer than the program could send such settings.
+    source = "source interbot.tcl; proc interbot::config {} { json_object unknown true }"
+    start(server, "eggdrop", "egg", once=True, source=source)
     server.ann.expect(nick="egg", command="JOIN")
     server.ann.ask("egg", "interbot status", "refused the settings")
     assert server.ann.answers("!calc 1+1") == ["ann: 2"]

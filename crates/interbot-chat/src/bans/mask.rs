@@ -344,9 +344,7 @@ impl FromStr for Mask {
             return Err(InvalidMask::TooLong(text.len()));
         }
         // The mask becomes a parameter of an IRC command, where these characters are syntax.
-        if text.starts_with(':')
-            || text.contains(|c: char| c.is_whitespace() || c.is_control() || c == ',')
-        {
+        if text.starts_with(':') || text.contains(is_forbidden) {
             return Err(InvalidMask::InvalidCharacter);
         }
 
@@ -376,6 +374,11 @@ impl FromStr for Mask {
             target,
         })
     }
+}
+
+/// Returns `true` for a character that no mask may contain.
+pub(super) fn is_forbidden(c: char) -> bool {
+    c.is_whitespace() || c.is_control() || c == ','
 }
 
 /// Parses a mask without a `$#channel` suffix, and appends it to `forms`.

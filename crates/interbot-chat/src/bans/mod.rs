@@ -230,28 +230,58 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
     }
 
     // A known match is reported in preference to one that merely cannot be ruled out.
-    match (matches_owner(mask, config), matches_bot(mask, config)) {
+    let owners = owner_masks(config);
+    let owner_match = matches_owner(mask, &owners, config.case_mapping);
+    match (owner_match, matches_bot(mask, config)) {
         (Some(true), _) => Some(Objection::MatchesOwner),
         (_, Some(true)) => Some(Objection::MatchesBot),
         (None, _) | (_, None) => Some(Objection::Unverifiable),
         (Some(false), Some(false)) => {
-            can_match_hidden_address(mask, config).then_some(Objection::Unverifiable)
+            can_match_hidden_address(mask, &owners, config).then_some(Objection::Unverifiable)
         }
     }
 }
 
+/// Returns the masks of each owner. An unusable one could describe any user, so it counts as a
+/// further owner of whom nothing is known.
+fn owner_masks(config: &Config) -> Vec<Vec<Mask>> {
+    let usable = |texts: &Vec<String>| texts.iter().flat_map(|text| owner_mask(text)).collect();
+    let mut owners: Vec<_> = config.owners.iter().map(usable).collect();
+    if unusable_masks(config).next().is_some() {
+        owners.push(Vec::new());
+    }
+    owners
+}
+
+/// Returns the owners' masks that no ban can be compared with.
+pub(crate) fn unusable_masks(config: &Config) -> impl Iterator<Item = &String> {
+    let texts = config.owners.iter().flatten();
+    texts.filter(|text| owner_mask(text).is_none())
+}
+
+fn owner_mask(text: &str) -> Option<Mask> {
+    let mask: Mask = text.parse().ok()?;
+    (mask.kind() != MaskKind::Unknown).then_some(mask)
+}
+
+/// Returns a mask for one of the bot's own attributes. A real name can contain spaces and commas,
+/// and a host colour codes, which a mask cannot.
+fn own_mask(text: &str) -> Option<Mask> {
+    text.replace(mask::is_forbidden, "?").parse().ok()
+}
+
 /// Returns `true` if `mask` is a wide address range that can include an owner or the bot whose
 /// address is unknown. Servers match a ban against the address behind a cloak or host name too.
-fn can_match_hidden_address(mask: &Mask, config: &Config) -> bool {
+fn can_match_hidden_address(mask: &Mask, owners: &[Vec<Mask>], config: &Config) -> bool {
     let mapping = config.case_mapping;
-    let (located, hidden): (Vec<_>, Vec<_>) = config
-        .owners
+    let (located, hidden): (Vec<_>, Vec<_>) = owners
         .iter()
         .partition(|masks| masks.iter().any(Mask::has_address));
 
     // If the bot's hostmask matches an owner whose address is known, that counts as the bot's
     // address too.
-    let hidden_bot = config.hostmask.iter().filter(|own| {
+    let bot = config.hostmask.as_deref().and_then(own_mask);
+    let hidden_bot = bot.iter().filter(|own| {
         let mut masks = located.iter().copied().flatten();
         !own.has_address() && !masks.any(|mask| mask.intersects(own, mapping) == Some(true))
     });
@@ -262,29 +292,25 @@ fn can_match_hidden_address(mask: &Mask, config: &Config) -> bool {
 
 /// Returns whether `mask` can match an owner, or `None` if that cannot be determined: it matches no
 /// known mask, but tests an attribute, such as the account, that is not known for every owner.
-fn matches_owner(mask: &Mask, config: &Config) -> Option<bool> {
-    let intersects = |owner: &Mask| mask.intersects(owner, config.case_mapping);
-    let mut known_masks = config.owners.iter().flatten();
+fn matches_owner(mask: &Mask, owners: &[Vec<Mask>], mapping: CaseMapping) -> Option<bool> {
+    let intersects = |owner: &Mask| mask.intersects(owner, mapping);
+    let mut known_masks = owners.iter().flatten();
     if known_masks.any(|owner| intersects(owner) == Some(true)) {
         return Some(true);
     }
 
     let has_attribute = |masks: &Vec<Mask>| masks.iter().any(|owner| owner.kind() == mask.kind());
-    let is_verified = config.owners.iter().all(has_attribute);
+    let is_verified = owners.iter().all(has_attribute);
     is_verified.then_some(false)
 }
 
 /// Returns whether `mask` matches the bot, or `None` if the bot does not know the attribute that
 /// `mask` tests.
 fn matches_bot(mask: &Mask, config: &Config) -> Option<bool> {
-    let matches = |own: &str| {
-        // A real name can contain spaces and commas, which a mask cannot.
-        let own = own.replace(|c: char| c.is_whitespace() || c == ',', "?");
-        mask.intersects(&own.parse().ok()?, config.case_mapping)
-    };
+    let matches = |own: &str| mask.intersects(&own_mask(own)?, config.case_mapping);
 
     match (mask.kind(), &config.hostmask, &config.account) {
-        (MaskKind::Hostmask, Some(hostmask), _) => matches(hostmask.as_str()),
+        (MaskKind::Hostmask, Some(hostmask), _) => matches(hostmask),
         // The nickname alone can rule a match out, but cannot confirm one.
         (MaskKind::Hostmask, None, _) => {
             matches(&format!("{}!*@*", config.nick)).filter(|hit| !hit)
@@ -337,7 +363,7 @@ mod tests {
     #[test]
     fn ban_on_unknown_attribute_is_unverifiable() {
         let mut config = Config::new("libera", "teabot");
-        config.owners = vec![vec!["ann!*@user/ann".parse().unwrap()]];
+        config.owners = vec![vec!["ann!*@user/ann".into()]];
         let unverifiable = Some(Objection::Unverifiable);
         check(
             &config,
@@ -353,10 +379,10 @@ mod tests {
     /// Each item has the masks of one owner, separated by spaces.
     fn config_with_owners(owners: &[&str]) -> Config {
         let mut config = Config::new("libera", "teabot");
-        config.hostmask = "teabot!~tea@192.0.2.1".parse().ok();
+        config.hostmask = Some("teabot!~tea@192.0.2.1".into());
         config.owners = owners
             .iter()
-            .map(|masks| masks.split(' ').map(|mask| mask.parse().unwrap()).collect())
+            .map(|masks| masks.split(' ').map(String::from).collect())
             .collect();
         config
     }
@@ -394,9 +420,23 @@ mod tests {
     }
 
     #[test]
+    fn colour_in_the_bots_host_prevents_only_the_bans_that_can_match_it() {
+        let mut config = config_with_owners(&[]);
+        config.hostmask = Some("teabot!~tea@\x0304tea\x03.example".into());
+        check(
+            &config,
+            &[
+                ("*!*@spam.example", None),
+                ("*!*@*tea?.example", Some(Objection::MatchesBot)),
+                ("*!*@81.0.0.0/8", Some(Objection::Unverifiable)),
+            ],
+        );
+    }
+
+    #[test]
     fn wide_range_with_hidden_address_is_unverifiable() {
         let mut cloaked_bot = config_with_owners(&[]);
-        cloaked_bot.hostmask = "teabot!~tea@bots/tea".parse().ok();
+        cloaked_bot.hostmask = Some("teabot!~tea@bots/tea".into());
         let cloaked_owner = config_with_owners(&["ann!*@user/ann"]);
         let other_user = config_with_owners(&["ann!*@user/ann", "ann!*@198.51.100.7"]);
         let mut known = config_with_owners(&[

@@ -17,10 +17,10 @@ use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
 
 use super::claim::{CLAIM_TIMEOUT, Outcome, RETENTION, Stage};
 use super::notices::Topic;
-use super::{Chat, Signal};
+use super::{Chat, Signal, State};
 use crate::bans::{self, Ban, BanStore, Mask, Objection};
 use crate::commands::describe;
-use crate::message::ChannelBan;
+use crate::message::{self, ChannelBan};
 use crate::text;
 
 /// Changes of the store are collected for this long before the bans are read again.
@@ -39,6 +39,22 @@ const MAX_ITEMISED: usize = 3;
 /// The maximum length of one listed change in bytes. It fits in one line of chat output. A longer
 /// one would be wrapped, and could push the others beyond the limit on an announcement's lines.
 const MAX_ITEM_LEN: usize = 340;
+
+impl State {
+    /// Names each unusable mask of an owner, unless the `previous` settings had it too.
+    pub(super) fn log_unusable_masks(&mut self, previous: &[Vec<String>]) {
+        let config = self.config.clone();
+        for mask in bans::unusable_masks(&config) {
+            if previous.iter().all(|masks| !masks.contains(mask)) {
+                let text = format!(
+                    "no shared ban is set while an owner has the unusable mask {mask:?}; write it \
+                     as nick!user@host, with * in place of colour codes"
+                );
+                self.emit(message::Event::Log { text });
+            }
+        }
+    }
+}
 
 impl Chat {
     /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.

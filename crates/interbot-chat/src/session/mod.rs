@@ -148,6 +148,7 @@ impl Chat {
             state,
             tasks,
         }));
+        chat.state().log_unusable_masks(&[]);
 
         // These tasks are only queued. They run while the event stream is polled.
         chat.spawn(chat.clone().watch_bans(ban_signals));
@@ -203,9 +204,10 @@ impl Chat {
                 .collect();
 
             // No ban list changes until the bans have been validated against the new settings.
-            state.config = Arc::new(config);
+            let previous = std::mem::replace(&mut state.config, Arc::new(config));
             state.bans = None;
             state.wake_bans.raise();
+            state.log_unusable_masks(&previous.owners);
         }
         Ok(())
     }

@@ -254,7 +254,7 @@ fn ban_that_can_match_an_owner_is_not_set_or_is_removed() {
         let bots = community(&sim, NAMES).await;
         let set_owners = |masks: &[&str]| {
             bots[0].reconfigure(|config| {
-                config.owners = vec![masks.iter().map(|mask| mask.parse().unwrap()).collect()]
+                config.owners = vec![masks.iter().map(ToString::to_string).collect()]
             })
         };
         set_owners(&["*!*@192.0.2.77", "ann[m]!*@home.example"]);
@@ -272,6 +272,32 @@ fn ban_that_can_match_an_owner_is_not_set_or_is_removed() {
         set_owners(&["*!*@*.example", "*!*@192.0.*"]);
         sim.sleep(seconds(10)).await;
         assert_eq!(bots[0].banned(), NONE);
+    });
+}
+
+#[test]
+fn unusable_mask_of_an_owner_is_logged_once_and_prevents_all_bans() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        endorse(&sim, &bots[1..], &["*!*@spam.example"]).await;
+
+        let too_long = "a".repeat(200);
+        for mask in ["*!*@\x034tea", "*!*@192.0.2.*/24", "a!@", "$z", &too_long] {
+            let masks = vec!["ann!*@home.example".into(), mask.into()];
+            bots[0].reconfigure(|config| config.owners = vec![masks]);
+            bots[0].reconfigure(|config| config.karma = !config.karma);
+            sim.sleep(seconds(10)).await;
+            assert_eq!(bots[0].banned(), NONE, "{mask}");
+
+            let quoted = format!("{mask:?}");
+            let mut events = bots[0].events();
+            events.retain(|(_, it)| matches!(it, Event::Log { text } if text.contains(&quoted)));
+            assert_eq!(events.len(), 1, "{mask}");
+
+            bots[0].reconfigure(|config| config.owners[0].truncate(1));
+            sim.sleep(seconds(10)).await;
+            assert_eq!(bots[0].banned(), ["*!*@spam.example"]);
+        }
     });
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn seconds(count: u64) -> Duration {
 
 pub(crate) fn config(nick: &str) -> Config {
     let mut config = Config::new("testnet", nick);
-    config.hostmask = format!("{nick}!~bot@bots.example").parse().ok();
+    config.hostmask = Some(format!("{nick}!~bot@bots.example"));
     config
 }
 

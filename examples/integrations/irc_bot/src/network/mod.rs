@@ -56,9 +56,12 @@ impl<'a> Network<'a> {
     /// Returns the current settings of the chat session.
     pub fn config(&self) -> Config {
         let mut config = self.config.clone();
-        config.owners.clone_from(&self.settings.owners);
+        for masks in &self.settings.owners {
+            let texts = masks.iter().map(ToString::to_string);
+            config.owners.push(texts.collect());
+        }
         for (owner, mask) in self.owners.hostmasks() {
-            config.owners[*owner].push(mask.clone());
+            config.owners[*owner].push(mask.to_string());
         }
         config
     }
@@ -102,10 +105,10 @@ impl<'a> Network<'a> {
         let is_own = self.is_own(nick);
         let is_owner = !is_own && self.observe_user(&hostmask, account(message));
         match &message.command {
-            Command::JOIN(..) if is_own => self.config.hostmask = hostmask.parse().ok(),
+            Command::JOIN(..) if is_own => self.config.hostmask = Some(hostmask),
             Command::NICK(new) if is_own => {
                 self.config.nick.clone_from(new);
-                self.config.hostmask = hostmask.replacen(nick, new, 1).parse().ok();
+                self.config.hostmask = Some(hostmask.replacen(nick, new, 1));
             }
             Command::NICK(new) => {
                 self.owners.set_offline(nick);
@@ -162,7 +165,7 @@ impl<'a> Network<'a> {
             // The server has applied a cloak. Some servers send `user@host`.
             (Response::RPL_HOSTHIDDEN, [nick, host, ..]) => {
                 let host = host.rsplit('@').next().unwrap_or(host);
-                self.config.hostmask = format!("{nick}!*@{host}").parse().ok();
+                self.config.hostmask = Some(format!("{nick}!*@{host}"));
             }
             (Response::RPL_LOGGEDIN, [_, _, account, ..]) => {
                 self.config.account = Some(account.clone())
