@@ -42,7 +42,8 @@ class User:
     def __init__(self, port, nick, user=None, channel=CHANNEL, host="127.0.0.1"):
         self.nick, self.lines = nick, []
         self._socket = socket.create_connection(("127.0.0.1", port), source_address=(host, 0))
-        threading.Thread(target=self._read, daemon=True).start()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
         self.send(f"NICK {nick}\r\nUSER {user or nick} 0 * :{nick}")
         self.expect(command="001")
         if channel:
@@ -66,6 +67,17 @@ class User:
 
     def send(self, line):
         self._socket.sendall((line if isinstance(line, bytes) else line.encode()) + b"\r\n")
+
+    def run(self, line):
+        """Sends a command, and waits until the server has handled it. Returns its replies."""
+        since = len(self.lines)
+        self.send(f"{line}\r\nPING done")
+        self.expect(since, command="PONG")
+        return self.lines[since:]
+
+    def quit(self):
+        self.send("QUIT")
+        self._reader.join(TIMEOUT)
 
     def say(self, target, text):
         """Sends a message, and returns the index in `lines` from which answers can appear."""
@@ -154,6 +166,12 @@ class IrcServer:
     def user(self, nick, **options):
         return User(self.user_port, nick, **options)
 
+    def operator(self, nick="oper"):
+        """Returns a new user who is an operator of the server, and in no channel."""
+        user = self.user(nick, channel=None)
+        user.run(f"OPER oper {PASSWORD}")
+        return user
+
     def _start(self, testbed):
         testbed.write(
             "ngircd",
@@ -171,6 +189,9 @@ class IrcServer:
             DNS = no
             Ident = no
             PAM = no
+            [Operator]
+            Name = oper
+            Password = {PASSWORD}
             """,
         )
         testbed.start("ngircd", "ngircd", "-n", "-f", "ngircd.conf")
@@ -364,7 +385,10 @@ class InspIrcd(IrcServer):
             <connect name="users" {anyone} port="{self.user_port}" threshold="999">
             <connect name="bots" {anyone} {self._limits}>
             <module name="ident"> <module name="muteban"> <module name="services_account">
-            <module name="chanhistory">
+            <module name="chanhistory"> <module name="chghost"> <module name="sanick">
+            <module name="sajoin"> <module name="sapart"> <module name="sakick">
+            <class name="all" commands="*" privs="*"> <type name="all" classes="all">
+            <oper name="oper" password="{PASSWORD}" host="*@*" type="all">
             {self._more}
             """,
         )

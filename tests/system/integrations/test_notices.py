@@ -1,16 +1,17 @@
-"""A bot's notices reach its owner, and no stranger who has the owner's nickname."""
+"""A bot's notices reach its owner. A stranger who has the owner's nickname gets nothing."""
 
 import socket
+import subprocess
 import time
 
 import pytest
 
 from interbot.types import RenameProposedChange
-from testbed import TIMEOUT, until
+from testbed import TIMEOUT, is_listening, until
 
 from .deployment import QUIET_PERIOD
 from .existing import FRAMEWORKS, start
-from .irc import CHANNEL, InspIrcd
+from .irc import CHANNEL, NOBODY, PASSWORD, InspIrcd
 
 pytestmark = pytest.mark.integrations
 
@@ -25,17 +26,50 @@ class ServerWithAccounts(InspIrcd):
         """
         super().__init__(testbed, more=settings)
 
-    def log_in(self, user, account):
-        """Links to the server as its services, and sets the account of a user."""
-        with socket.create_connection(("127.0.0.1", self._link_port), TIMEOUT) as link:
-            link.sendall(b"CAPAB START 1205\nCAPAB END\n")
-            link.sendall(b"SERVER services.example.org x 0 00A :services\n")
-            link.sendall(b":00A BURST\n:00A ENDBURST\n")
+    def link(self):
+        """Returns the connection of a second server. Closing it causes a netsplit."""
+        link = socket.create_connection(("127.0.0.1", self._link_port), TIMEOUT)
+        link.sendall(b"CAPAB START 1205\nCAPAB END\n")
+        link.sendall(b"SERVER services.example.org x 0 00A :services\n")
+        link.sendall(b":00A BURST\n:00A ENDBURST\n")
+        return link
 
-            messages = map(str.split, link.makefile())
+    def log_in(self, user, account):
+        """Links to the server as its services, and sets the account of a user, or clears it."""
+        with self.link() as link, link.makefile() as lines:
+            messages = map(str.split, lines)
             uid = next(it[2] for it in messages if it[1] == "UID" and it[4] == user.nick)
             link.sendall(f":00A METADATA {uid} accountname :{account}\n".encode())
-            user.expect(command="900")
+            user.expect(command="900" if account else "901")
+
+
+def start_bouncer(server):
+    """Starts ZNC, through which the bots then connect."""
+    testbed = server.testbed
+    testbed.write(
+        "znc",
+        "configs/znc.conf",
+        f"""
+        Version = 1.8
+        ConnectDelay = 1
+        ServerThrottle = 1
+        <Listener bots>
+        Port = {testbed.port("znc")}
+        IPv6 = false
+        </Listener>
+        <User bot>
+        Pass = plain#{PASSWORD}
+        Nick = bot
+        <Network tea>
+        Server = 127.0.0.1 {server.port}
+        </Network>
+        </User>
+        """,
+    )
+    subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", "znc"], check=True)
+    testbed.start("znc", "znc", "--foreground", "--datadir=.", user=NOBODY, group=NOBODY)
+    server.port = testbed.port("znc")
+    until(lambda: is_listening(server.port))
 
 
 def start_beside_a_voter(server, kind, **options):
@@ -58,26 +92,146 @@ def rename(user, nick):
     user.expect(since, command="NICK", target=nick)
 
 
-@pytest.mark.parametrize("kind", FRAMEWORKS)
-def test_stranger_with_the_owners_nickname_at_another_host_gets_no_notice(testbed, kind):
-    server = InspIrcd(testbed)
-    ann = server.ann
-    propose = start_beside_a_voter(server, kind)
-    propose("assam")
-    ann.expect(contains="assam", command="NOTICE")
+# The settings with which each bot has Ann as its owner, and reconnects soon.
+BOTS = {
+    "limnoria": ("limnoria", {}),
+    "sopel": ("sopel", {}),
+    "sopel with account": ("sopel", {"core": "owner_account = annie"}),
+    "eggdrop": ("eggdrop", {"more": "set server-cycle-wait 3"}),
+}
+# The commands of a server's operator after which the bot is no longer in the channel.
+ABSENCES = {
+    "kick": f"SAKICK {CHANNEL} bot",
+    "own part": f"SAPART bot {CHANNEL}",
+    "reconnection": "KILL bot :bye",
+    "bouncer's reconnection": "KILL bot :bye",
+}
+# The reply to a bot's `WHO ann` names one of her channels, which should not be the bot's.
+ANNS_CHANNELS = [*(f"#a{it}" for it in range(6)), CHANNEL, *(f"#b{it}" for it in range(6))]
 
-    # The bot does not see the nickname change hands.
-    ann.send(f"PART {CHANNEL}")
-    rename(ann, "away")
+
+@pytest.mark.parametrize("way", ["part and quit", "netsplit", *ABSENCES])
+@pytest.mark.parametrize("bot", BOTS)
+def test_stranger_with_the_owners_nickname_is_no_owner(testbed, bot, way):
+    server = ServerWithAccounts(testbed)
+    kind, options = BOTS[bot]
+    if way == "bouncer's reconnection":
+        start_bouncer(server)
+        options = with_password(server, kind, options)
+    propose = start_beside_a_voter(server, kind, **options)
+    ann, oper = server.ann, server.operator()
+    oper.run(f"JOIN {CHANNEL}")
+    ann.run(f"MODE {CHANNEL} +o oper")
+    ann.quit()
+
+    if way == "netsplit":
+        with server.link() as link, link.makefile() as lines:
+            link.sendall(b":00A UID 00AAAAAAA 1 ann 127.0.0.1 127.0.0.1 ~ann 127.0.0.1 1 + :ann\n")
+            link.sendall(b":00A METADATA 00AAAAAAA accountname :annie\n")
+            for channel in ANNS_CHANNELS:
+                link.sendall(f":00A FJOIN {channel} {int(time.time())} + :,00AAAAAAA\n".encode())
+            oper.expect(nick="ann", command="JOIN")
+            propose("assam")
+            assert any("assam" in line for line in lines)
+        oper.expect(contains="services.example.org", nick="ann", command="QUIT")
+    else:
+        ann = server.user("ann", channel=None)
+        server.log_in(ann, "annie")
+        ann.run(f"JOIN {','.join(ANNS_CHANNELS)}")
+        propose("assam")
+        ann.expect(contains="assam", command="NOTICE")
+        if way in ABSENCES:
+            oper.run(f"MODE {CHANNEL} +i")
+            oper.run(ABSENCES[way])
+        else:
+            ann.run(f"PART {CHANNEL}")
+        ann.quit()
+
     stranger = server.user("ann", host="127.0.0.2", channel=None)
-    propose("ceylon")
-    time.sleep(QUIET_PERIOD)
+    check_is_no_owner(stranger, propose, "ceylon")
 
-    stranger.send(f"JOIN {CHANNEL}")
-    stranger.expect(command="366")
-    propose("sencha")
-    time.sleep(QUIET_PERIOD)
-    assert not stranger.find(nick="bot")
+    oper.run(f"SAJOIN ann {CHANNEL}")
+    if way in ABSENCES:
+        oper.run(f"SAJOIN bot {CHANNEL}")
+    check_is_no_owner(stranger, propose, "sencha")
+
+
+def with_password(server, kind, options):
+    """Returns the options of a bot that logs in to the bouncer."""
+    password = f"bot:{PASSWORD}"
+    if kind == "limnoria":
+        return {"more": {"networks.test.password": password}}
+    if kind == "sopel":
+        login = f"server_auth_method = server\n            server_auth_password = {password}"
+        return {"core": f"{options.get('core', '')}\n            {login}"}
+    return {"more": f"set servers 127.0.0.1:{server.port}:{password}"}
+
+
+def check_is_no_owner(user, propose, name):
+    """Checks that a user can neither invite nor vote, and gets no notice of a proposal."""
+    user.ask("bot", "interbot invite", "only for this bot's owners")
+    propose(name)
+    # This answer is queued behind the notices.
+    user.ask("bot", "interbot vote 2 yes", "only for this bot's owners")
+    assert not user.find(contains=name) and not user.find(contains="ibot1")
+
+
+@pytest.mark.parametrize("kind", ["limnoria", "sopel"])
+def test_owner_who_has_logged_out_is_no_owner(testbed, kind):
+    server = ServerWithAccounts(testbed)
+    dora = "user 2\n  name dora\n  password secret\n  capability owner\n\n"
+    options = {"limnoria": {"more_users": dora}, "sopel": {"core": "owner_account = dora"}}
+    propose = start_beside_a_voter(server, kind, **options[kind])
+    user = server.user("dora", host="127.0.0.2")
+    if kind == "limnoria":
+        user.ask("bot", "identify dora secret", "succeeded")
+    else:
+        server.log_in(user, "dora")
+    propose("assam")
+    user.expect(contains="assam", command="NOTICE")
+
+    if kind == "limnoria":
+        user.ask("bot", "unidentify", "succeeded")
+    else:
+        server.log_in(user, "")
+    check_is_no_owner(user, propose, "ceylon")
+
+
+def test_limnoria_notifies_nobody_in_a_new_channel_before_it_knows_the_hosts(server):
+    # The moment is too short for a real notice, so a plugin makes one up.
+    code = """
+        def do366(self, irc, msg):
+            from interbot.types import NotifyOwnersChatEvent
+            for session in irc.getCallback("Interbot")._sessions.values():
+                session._handle_event(NotifyOwnersChatEvent(text=f"news of {msg.args[1]}"))
+    """
+    ann = server.ann
+    start(server, "limnoria", "bot", code=code)
+    server.await_bots("bot")
+    ann.say("bot", "join #milk")
+    ann.expect(contains="news of #milk")
+
+    joe = server.user("joe")
+    ann.run(f"MODE {CHANNEL} +io joe")
+    ann.run(f"KICK {CHANNEL} bot")
+    joe.expect(command="KICK")
+    ann.quit()
+    joe.run(f"MODE {CHANNEL} -i")
+    stranger = server.user("ann", host="127.0.0.2")
+    since = len(stranger.lines)
+    server.user("ann_", user="ann", channel=None).say("bot", f"join {CHANNEL}")
+    stranger.expect(since, nick="bot", command="JOIN")
+    stranger.ask("bot", "interbot invite", "only for this bot's owners")
+    assert not stranger.find(contains="news")
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_owner_who_changes_the_case_of_the_nickname_gets_notices(testbed, kind):
+    server = InspIrcd(testbed)
+    propose = start_beside_a_voter(server, kind)
+    rename(server.ann, "Ann")
+    propose("assam")
+    server.ann.expect(contains="assam", command="NOTICE")
 
 
 def test_sopel_with_a_new_nickname_notifies_its_owner_and_not_its_old_nickname(testbed):

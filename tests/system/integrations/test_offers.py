@@ -44,6 +44,36 @@ def test_each_framework_runs_a_stock_command_of_another(testbed, server):
     assert ann.answers("!echo here", "#sop") == ["here"]
 
 
+def start_with_caller(server, kind, channel, **options):
+    """Starts `bot` in `channel`, which offers `calc`, and a bot without it in the usual channel."""
+    link(server.testbed, "bot", "caller")
+    server.ann.run(f"JOIN {channel}")
+    start(server, kind, "bot", channel=channel, offer=["calc"], **options)
+    server.limnoria("caller")
+    await_links(server, "bot", "caller")
+    server.ann.ask("caller", "!interbot offers", "calc")
+
+
+def test_sopel_answers_a_call_from_a_channel_of_which_it_has_only_heard(server):
+    # Sopel's own `WHO` about a new user names one of that user's channels, as the server chooses.
+    code = """
+        @plugin.command("who")
+        def who(bot, trigger):
+            bot.write(["WHO", "#tea"])
+
+        @plugin.event("315")
+        @plugin.thread(False)
+        def report(bot, trigger):
+            # The periodic report comes only after half a minute.
+            bot.memory["interbot"].session.synchronise()
+            bot.say(f"knows {' '.join(bot.channels)}", "ann")
+    """
+    start_with_caller(server, "sopel", "#far", code=code)
+    server.ann.say("bot", "!who")
+    server.ann.expect(contains=f"knows #far {CHANNEL}")
+    assert server.ann.answers("!calc 1+1") == ["ann: > [calc] 2 (via bot)"]
+
+
 PROGRESS_NOTE = {
     "limnoria": """
         @commands.thread

@@ -6,7 +6,8 @@ import pytest
 
 from testbed import until
 
-from .deployment import INTEGRATIONS
+from .deployment import INTEGRATIONS, QUIET_PERIOD
+from .existing import start
 
 pytestmark = pytest.mark.integrations
 
@@ -53,6 +54,18 @@ def test_sopel_and_limnoria_answer_once_and_other_plugins_keep_their_commands(te
     assert ann.answers("sop: search tea") == ["ann: Found `tea`."]
     ann.ask("sop", "!reload interbot", "done")
     ann.ask("sop", "what tea", "tea = hot")
+
+
+def test_sopel_that_regains_its_nickname_tells_the_other_bots_at_once(testbed, server):
+    ghost = server.user("sop")
+    start(server, "sopel", "sop")
+    server.await_bots("sop_")
+    nicks = testbed.connect("sop").per_author("chat-nicks")
+
+    ghost.quit()
+    server.ann.expect(nick="sop_", command="NICK")
+    # The periodic report comes later.
+    until(lambda: [entry.value for entry in nicks.scan()] == ["sop"], QUIET_PERIOD)
 
 
 def test_sopel_that_is_too_old_logs_the_reason_and_works_without_the_plugin(testbed, server):
