@@ -74,6 +74,24 @@ def test_sopel_answers_a_call_from_a_channel_of_which_it_has_only_heard(server):
     assert server.ann.answers("!calc 1+1") == ["ann: > [calc] 2 (via bot)"]
 
 
+@pytest.mark.parametrize("is_kicked", [False, True])
+def test_eggdrop_answers_a_call_from_a_channel_that_it_has_removed(server, is_kicked):
+    code = f"""
+        proc leave {{args}} {{ channel remove {CHANNEL} }}
+        bind msg n leave leave
+        bind kick - * leave
+    """
+    ann = server.ann
+    start_with_caller(server, "eggdrop", CHANNEL, code=code)
+    assert ann.answers("bot: interbot offers")
+
+    since = len(ann.lines)
+    ann.send(f"KICK {CHANNEL} bot" if is_kicked else "PRIVMSG bot :leave")
+    ann.expect(since, command="KICK" if is_kicked else "PART")
+    time.sleep(QUIET_PERIOD)
+    assert ann.answers("!calc 1+1") == ["ann: 2 (via bot)"]
+
+
 PROGRESS_NOTE = {
     "limnoria": """
         @commands.thread
