@@ -18,11 +18,11 @@ from .test_bans import Voters, start_as_operator
 pytestmark = pytest.mark.integrations
 
 
-def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):
+def test_long_bans_in_own_list_are_shared_with_their_expiry_and_public_comment(testbed, server):
     bans = """
         utimer 1 {
             newban *!*@forever.example ann spam 0
-            newban *!*@week.example ann spam 10080
+            newban *!*@week.example ann {@lives in Elm Street} 10080
             newban *!*@flood.example egg flood 60
         }
         bind msg n pardon pardon
@@ -38,6 +38,10 @@ def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):
     with bot.api.chat_open(config=ChatConfig(network="other", nick="test")):
         expected = {"*!*@forever.example": True, "*!*@week.example": False}
         until(lambda: is_permanent_by_mask() == expected)
+        # Eggdrop keeps a comment that starts with `@` secret.
+        bans = str(bot.api.chat_bans(network="other"))
+        assert "spam" in bans and "Elm" not in bans
+
         server.ann.say("egg", "pardon")
         until(lambda: is_permanent_by_mask() == {"*!*@forever.example": True})
 
