@@ -92,6 +92,18 @@ def test_eggdrop_answers_a_call_from_a_channel_that_it_has_removed(server, is_ki
     assert ann.answers("!calc 1+1") == ["ann: 2 (via bot)"]
 
 
+def test_sopel_with_a_blank_in_its_prefix_runs_an_offered_command(testbed, server):
+    code = """
+        def setup(bot):
+            bot.settings.core.help_prefix = "hey bot, "
+    """
+    eve = Hostile(testbed)
+    start(server, "sopel", "bot", offer=["calc"], code=code)
+    server.await_bots("bot")
+    until(lambda: eve.bot.api.member(member="bot").commands)
+    assert eve.call("calc", "1+1") == "[calc] 2"
+
+
 PROGRESS_NOTE = {
     "limnoria": """
         @commands.thread
