@@ -6,6 +6,7 @@ import sqlite3
 
 import pytest
 
+from interbot.types import ChatFact
 from testbed import until
 
 pytestmark = pytest.mark.integrations
@@ -110,6 +111,75 @@ def test_import_keeps_channels_dates_locks_and_aliases(testbed, server):
     assert (version.user, version.written_at) == ("ann", 1_200_000_000_000)
     fact = api.chat_get_fact(key="book", channel="#rust")
     assert (fact.key, fact.text, fact.locked) == ("faq", "read the book", True)
+
+
+def unload_after_import(ann, channels):
+    """Follows the steps of the page, and returns the replies to the import."""
+    since = len(ann.lines)
+    ann.say("lim", f"interbot import {' '.join(channels)}")
+    ann.expect(since, f"{channels[-1]}: ")
+    for step in "config plugins.Interbot.factoids True", "config plugins.Interbot.karma True":
+        ann.ask("lim", step, "succeeded")
+    for step in "unload Factoids", "unload Karma":
+        ann.ask("lim", step, "succeeded")
+    return " ".join(line.text for line in ann.find(since, nick="lim"))
+
+
+# Settings below `databases.plugins`, the channels that then share the data of #tea, and the reply.
+DATABASES = {
+    "one": ({"channelSpecific": False}, ["#milk", "#rust"], "common to all channels"),
+    "one for all but #rust": (
+        {"channelSpecific": False, "channelSpecific.#rust": True},
+        ["#milk"],
+        "separateChannels is now #rust.",
+    ),
+    "own for #tea": (
+        {"channelSpecific": False, "channelSpecific.#tea": True},
+        [],
+        "separateChannels is now #tea.",
+    ),
+    "linked pair": (
+        {"channelSpecific.#milk": False, "channelSpecific.link.#milk": "#tea"},
+        ["#milk"],
+        "Limnoria links it with #milk",
+    ),
+}
+
+
+@pytest.mark.parametrize("databases", DATABASES)
+def test_each_channel_sees_after_the_import_what_it_saw_before(server, databases):
+    settings, sharing, remark = DATABASES[databases]
+    more = {f"databases.plugins.{name}": value for name, value in settings.items()}
+    more["abuse.flood.command"] = False
+    ann, channels = server.ann, ["#tea", "#milk", "#rust"]
+    ann.run("JOIN #milk,#rust")
+    plugins = ["Factoids", "Karma"]
+    server.limnoria(
+        "lim", channel=" ".join(channels), plugins=plugins, more=more, shared_data=False
+    )
+    server.await_bots("lim")
+    ann.say("#tea", "bob++")
+    ann.ask("lim", "learn #tea tea is hot", "succeeded")
+
+    assert remark in unload_after_import(ann, ["#tea", "#milk"] if sharing else ["#tea"])
+    for channel in channels:
+        fact = ann.expect(ann.say(channel, "!whatis tea"), nick="lim", target=channel).text
+        karma = ann.expect(ann.say(channel, "!karma bob"), nick="lim", target=channel).text
+        shares = channel in ["#tea", *sharing]
+        assert ("hot" in fact, "karma 1" in karma) == (shares, shares), channel
+
+
+def test_imported_alias_keeps_its_text_if_the_community_has_its_target(testbed, server):
+    server.limnoria("lim", plugins=["Factoids"])
+    server.await_bots("lim")
+    api = testbed.connect("lim").api
+    fact = ChatFact(key="docs", text="see the wiki", by="bob", locked=False)
+    api.chat_import_facts(channel="#tea", facts=[fact])
+    for command in "learn #tea docs is read the book", "factoids alias #tea docs manual":
+        server.ann.ask("lim", command, "succeeded")
+
+    server.ann.ask("lim", "interbot import #tea", "1 imported, 1 skipped")
+    assert api.chat_get_fact(key="manual", channel="#tea").text == "read the book"
 
 
 def test_taken_port_is_reported_and_reload_recovers(testbed, server):

@@ -3,47 +3,78 @@
 import contextlib
 import re
 import sqlite3
+from dataclasses import replace
 from pathlib import Path
 
-from supybot import conf, ircutils, utils
+from supybot import conf, ircutils, utils, world
 
 import interbot
-from interbot.types import ChatFact, ChatScore
+from interbot.types import ChatFact, ChatImportOptions, ChatScore
 
 from .session import call_on_main_thread
 
 BATCH_SIZE = 100
 READY_TIMEOUT = 30
+# A channel without settings of its own. Those that use its databases have the common data.
+ANY_CHANNEL = "#interbot-any-channel"
 
 
 def copy(plugin, irc, channels):
     """Imports the data of `channels`, and replies with the outcome. It blocks."""
-    bot, is_separate = plugin.program.bot, conf.supybot.databases.plugins.channelSpecific()
+    known = _known_channels() | set(map(ircutils.toLower, channels))
+    separate = [channel for channel in channels if not _is_common(channel)]
+    if len(separate) < len(channels):
+        # Every channel that is not separate would show the common data.
+        separate += sorted(channel for channel in known if not _is_common(channel))
+
+    for channel in channels:
+        is_common = _is_common(channel) and not _is_listed(channel)
+        text = f"{channel}: {_import(plugin, channel, scope=None if is_common else channel)}."
+        linked = [it for it in known if _directory(it) == _directory(channel)]
+        if is_common:
+            text += " This data is common to all channels that are not in separateChannels."
+        elif others := sorted(it for it in linked if not ircutils.strEqual(it, channel)):
+            text += f" Limnoria links it with {' '.join(others)}, but its copy is separate."
+        irc.reply(text)
+
+    if separate:
+        call_on_main_thread(lambda: _separate(irc, separate))
+
+
+def _import(plugin, channel, scope):
+    """Copies the databases of `channel` to `scope`, and describes the outcome."""
+    bot, outcomes = plugin.program.bot, []
     kinds = [
         ("factoids", "Factoids.db", _factoids, bot.api.chat_import_facts, "facts"),
         ("karma", "Karma.sqlite3.db", _scores, bot.api.chat_import_karma, "scores"),
     ]
-    for channel in channels:
-        scope, outcomes = channel if is_separate else None, []
-        for kind, file, read, write, parameter in kinds:
-            if not (path := _directory(channel) / file).exists():
-                continue
-            try:
-                bot.ready(READY_TIMEOUT)
-                with contextlib.closing(_open(path)) as database:
-                    items = read(database, channel)
-                reports = [
-                    write(channel=scope, **{parameter: items[start : start + BATCH_SIZE]})
-                    for start in range(0, len(items), BATCH_SIZE)
-                ]
-                outcomes.append(f"{kind}: {_summarise(plugin.log, reports)}")
-            except (sqlite3.Error, interbot.Error) as error:
-                outcomes.append(f"{kind}: failed ({error})")
-        text = f"{channel}: {'; '.join(outcomes) or 'Factoids and Karma have no data'}."
-        if outcomes and scope:
-            call_on_main_thread(_separate, channel)
-            text += " It is now one of the separateChannels; set that at its other bots too."
-        irc.reply(text)
+    for kind, file, read, write, parameter in kinds:
+        if not (path := _directory(channel) / file).exists():
+            continue
+        try:
+            bot.ready(READY_TIMEOUT)
+            with contextlib.closing(_open(path)) as database:
+                items = read(database, bot, scope)
+            reports = [
+                write(channel=scope, **{parameter: items[start : start + BATCH_SIZE]})
+                for start in range(0, len(items), BATCH_SIZE)
+            ]
+            outcomes.append(f"{kind}: {_summarise(plugin.log, reports)}")
+        except (sqlite3.Error, interbot.Error) as error:
+            outcomes.append(f"{kind}: failed ({error})")
+    return "; ".join(outcomes) or "Factoids and Karma have no data"
+
+
+def _known_channels():
+    """Returns the channels that the bot is in or tries to join, on all networks."""
+    channels = set()
+    for irc in world.ircs:
+        channels.update(list(irc.state.channels), conf.supybot.networks.get(irc.network).channels())
+    return set(map(ircutils.toLower, channels))
+
+
+def _is_common(channel):
+    return _directory(channel) == _directory(ANY_CHANNEL)
 
 
 def _directory(channel):
@@ -64,7 +95,7 @@ def _open(path):
     return database
 
 
-def _factoids(database, channel):
+def _factoids(database, bot, scope):
     """Joins the texts of a key as Limnoria shows them. Keys with the same texts become aliases."""
     database.row_factory = sqlite3.Row
     query = """
@@ -80,20 +111,31 @@ def _factoids(database, channel):
         rows = list(group.values())
         key, text = rows[0]["key"], ", or ".join(row["text"] for row in rows)
         text = re.sub(r"\$(nick\b|\{nick\})", "$who", text)
-        text = re.sub(r"\$(channel\b|\{channel\})", lambda _: channel, text)
-        original = originals.setdefault(tuple(group), key)
+        text = re.sub(r"\$(channel\b|\{channel\})", lambda _: scope or "this channel", text)
         fact = ChatFact(
             key=key,
-            text=text if original == key else f"<alias>{original}",
+            text=text,
             by=rows[0]["author"],
             locked=any(row["locked"] for row in rows),
             changed_at=1000 * max(0, *(row["added_at"] or 0 for row in rows)),
         )
+
+        # An alias of a factoid that is skipped would show the community's text instead.
+        original = originals.get(tuple(group))
+        if original and _is_new(bot, scope, original):
+            fact = replace(fact, text=f"<alias>{original.key}")
+        else:
+            originals[tuple(group)] = fact
         facts.append(fact)
     return facts
 
 
-def _scores(database, channel):
+def _is_new(bot, scope, fact):
+    options = ChatImportOptions(dry_run=True)
+    return bot.api.chat_import_facts(facts=[fact], channel=scope, options=options).written > 0
+
+
+def _scores(database, bot, scope):
     query = """
         SELECT CAST(name AS TEXT), CAST(added - subtracted AS INTEGER) FROM karma
         WHERE name NOT NULL AND added != subtracted"""
@@ -112,7 +154,14 @@ def _summarise(log, reports):
     return text
 
 
-def _separate(channel):
+def _is_listed(channel):
+    names = conf.supybot.plugins.Interbot.separateChannels()
+    return any(name == "*" or ircutils.strEqual(name, channel) for name in names)
+
+
+def _separate(irc, channels):
     setting = conf.supybot.plugins.Interbot.separateChannels
-    if not any(name == "*" or ircutils.strEqual(name, channel) for name in setting()):
-        setting.setValue([*setting(), channel])
+    for channel in channels:
+        if not _is_listed(channel):
+            setting.setValue([*setting(), channel])
+    irc.reply(f"separateChannels is now {setting}. Set that at the other bots in them too.")
