@@ -182,6 +182,23 @@ def test_imported_alias_keeps_its_text_if_the_community_has_its_target(testbed, 
     assert api.chat_get_fact(key="manual", channel="#tea").text == "read the book"
 
 
+def test_require_voice_applies_without_the_factoids_plugin(server):
+    more = {"plugins": "Admin Misc Owner Interbot Factoids", "plugins.Factoids": False}
+    more["plugins.Factoids.requireVoice.#tea"] = True
+    server.limnoria("lim", more=more)
+    server.await_bots("lim")
+    server.ann.ask("lim", "learn tea = hot", "Learned")
+
+    joe = server.user("joe", host="127.0.0.2")
+    for command in "!learn tea = cold", "!forget tea", "!interbot undo tea":
+        joe.expect(joe.say("#tea", command), "voiced")
+    joe.ask("lim", "forget tea", "voiced")
+    joe.expect(joe.say("#tea", "!whatis tea"), "hot")
+
+    server.ann.run("MODE #tea +v joe")
+    joe.expect(joe.say("#tea", "!learn milk = white"), "Learned")
+
+
 def test_taken_port_is_reported_and_reload_recovers(testbed, server):
     ann = server.ann
     with socket.create_server(("127.0.0.1", 0)) as other:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from . import test_bans, test_behaviours, test_loading, test_once
+from . import test_bans, test_behaviours, test_limnoria, test_loading, test_notices, test_once
 from .existing import FRAMEWORKS
 
 pytestmark = pytest.mark.integrations
@@ -33,6 +33,20 @@ def test_standby_takes_over(testbed, kind):
 
 def test_refused_private_reply_is_passed_on(testbed, kind):
     test_once.test_standby_answers_if_a_private_reply_is_refused(testbed, kind, "g")
+
+
+def test_stranger_is_no_owner(testbed, kind):
+    test_notices.test_stranger_with_the_owners_nickname_is_no_owner(testbed, kind, "part and quit")
+
+
+@pytest.mark.parametrize("kind", ["limnoria"], indirect=True)
+def test_import_keeps_the_owners_settings(server, kind):
+    test_limnoria.test_each_channel_sees_after_the_import_what_it_saw_before(server, "linked pair")
+
+
+@pytest.mark.parametrize("kind", ["limnoria"], indirect=True)
+def test_require_voice_applies(server, kind):
+    test_limnoria.test_require_voice_applies_without_the_factoids_plugin(server)
 
 
 @pytest.mark.parametrize("kind", ["limnoria", "eggdrop"], indirect=True)

@@ -2,7 +2,7 @@
 
 from concurrent import futures
 
-from supybot import callbacks, conf, ircdb, ircmsgs, ircutils, schedule, world
+from supybot import callbacks, conf, ircdb, ircmsgs, ircutils, registry, schedule, world
 
 from .. import base
 from . import databases, offers, output
@@ -165,8 +165,7 @@ class Interbot(callbacks.Plugin):
             self.poll_often()
             irc.noReply()
             irc.repliedTo = True
-        elif refusals and "capability" in refusals[0]:
-            # As for Limnoria's own commands, one that is disabled counts as unknown.
+        elif refusals:
             irc.error(refusals[0])
 
     def interbot(self, irc, msg, args):
@@ -182,7 +181,12 @@ class Interbot(callbacks.Plugin):
 
     def _handle_command_word(self, irc, session, msg, text):
         def is_permitted(group, commands):
-            if refusal := self._refusal(msg, group, commands):
+            disabled = self._disabled_command(group, commands)
+            if disabled:
+                refusal = f"The command {disabled} is disabled."
+            else:
+                refusal = self._refusal(msg, group, commands)
+            if refusal:
                 irc.error(refusal)
             return not refusal
 
@@ -217,6 +221,9 @@ class Interbot(callbacks.Plugin):
             # An alias must not be able to vote or ban in the name of an owner who triggers it.
             if group in ("community", "bans"):
                 return False
+            # As for Limnoria's own commands, one that is disabled counts as unknown.
+            if self._disabled_command(group, commands):
+                return False
             refusal = self._refusal(msg, group, commands)
             if refusal and group != "offers":
                 refusals.append(refusal)
@@ -224,17 +231,46 @@ class Interbot(callbacks.Plugin):
 
         return is_permitted
 
-    def _refusal(self, msg, group, commands):
-        """Applies Limnoria's rules as if the commands were in this plugin, and in one that has the
-        group's name. The owner's rules for Factoids and Karma thus cover their shared forms."""
-        for command in map(callbacks.canonicalName, commands):
-            for plugin in "interbot", group:
-                if self._disabled.disabled(command, plugin):
-                    return f"The command {command} is disabled."
-                for name in command, plugin, f"{plugin}.{command}":
-                    if callbacks.checkCommandCapability(msg, self, name):
-                        return f"You don't have the {name} capability."
+    def _disabled_command(self, group, commands):
+        for plugin, command in _qualify(group, commands):
+            if self._disabled.disabled(command, plugin):
+                return command
         return None
+
+    def _refusal(self, msg, group, commands):
+        """Returns why the sender may not use the commands, if there is a reason."""
+        for plugin, command in _qualify(group, commands):
+            for name in command, plugin, f"{plugin}.{command}":
+                if callbacks.checkCommandCapability(msg, self, name):
+                    return f"You don't have the {name} capability."
+        if group == "factoids" and {"learn", "forget"} & set(commands) and _lacks_voice(msg):
+            return "You have to be at least voiced to change factoids."
+        return None
+
+
+def _qualify(group, commands):
+    """Limnoria's rules apply as if the commands were in this plugin, and in one that has the
+    group's name. The owner's rules for Factoids and Karma thus cover their shared forms."""
+    commands = map(callbacks.canonicalName, commands)
+    return [(plugin, command) for command in commands for plugin in ("interbot", group)]
+
+
+def _lacks_voice(msg):
+    """Applies `Factoids.requireVoice`, which Limnoria keeps when that plugin is unloaded."""
+    try:
+        setting = conf.supybot.plugins.Factoids.requireVoice
+    except registry.NonExistentRegistryEntry:
+        return False
+
+    irc = msg.tagged("receivedBy")
+    # A private command changes the common factoids, which any channel may show.
+    names = [msg.channel] if msg.channel else list(irc.state.channels) or [None]
+    for name in names:
+        channel = irc.state.channels.get(name or "")
+        has_voice = channel and channel.isVoicePlus(msg.nick)
+        if conf.get(setting, channel=name, network=irc.network) and not has_voice:
+            return True
+    return False
 
 
 def _waiting_notes(irc, nick):
