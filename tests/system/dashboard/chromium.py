@@ -91,10 +91,30 @@ class Browser:
         test = f"(one) => one.checkVisibility() && one.innerText === {json.dumps(text)}"
         until(lambda: self.evaluate(f"{buttons}.find({test}).click() ?? true"))
 
+    def click_with_mouse(self, selector, count):
+        """Clicks the middle of an element. `count` is 2 for the second click of a double click."""
+        target = f"document.querySelector({json.dumps(selector)})"
+        self.evaluate(f"{target}.scrollIntoView()")
+        box = self.evaluate(f"{target}.getBoundingClientRect().toJSON()")
+        point = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+        for kind in "mousePressed", "mouseReleased":
+            self.send(
+                "Input.dispatchMouseEvent", type=kind, button="left", clickCount=count, **point
+            )
+
+    def press_enter(self):
+        key = {"key": "Enter", "windowsVirtualKeyCode": 13}
+        self.send("Input.dispatchKeyEvent", type="keyDown", text="\r", **key)
+        self.send("Input.dispatchKeyEvent", type="keyUp", **key)
+
+    def value(self, selector):
+        return self.evaluate(f"document.querySelector({json.dumps(selector)}).value")
+
     def fill(self, selector, value):
         control = f"document.querySelector({json.dumps(selector)})"
         change = f"Object.assign({control}, {json.dumps({'value': value})})"
-        assert self.evaluate(f"{change}.dispatchEvent(new Event('change'))"), selector
+        for event in "input", "change":
+            assert self.evaluate(f"{change}.dispatchEvent(new Event('{event}'))"), selector
 
     def emulate(self, width, height, scheme):
         self.send(

@@ -43,6 +43,39 @@ CUT_OFF = """[...document.querySelectorAll("html, body *")].filter((node) => {
   return (scrolls && !node.closest("svg")) || node.getBoundingClientRect().right > innerWidth + 1;
 }).map((node) => node.outerHTML.slice(0, 80))"""
 
+# Holds back the responses to requests for one path. Each element of `held` delivers one, and
+# resolves when the page has handled it.
+HOLD_RESPONSES = """((heldPath) => {
+  const realFetch = fetch;
+  globalThis.held = [];
+  globalThis.fetch = (path, options) => {
+    const response = realFetch(path, options);
+    if (path !== heldPath) return response;
+    return new Promise((resolve) => held.push(async () => {
+      const { ok } = await response;
+      const body = await (await response).json();
+      resolve({ ok, json: async () => body });
+      await new Promise(setTimeout);
+    }));
+  };
+})"""
+
+
+class SlowLine:
+    """Lets the test decide when the page gets the responses to its requests for `path`."""
+
+    def __init__(self, browser, path):
+        self._browser = browser
+        browser.evaluate(f"{HOLD_RESPONSES}({json.dumps(path)})")
+
+    def requests(self):
+        """Returns the number of requests so far."""
+        return self._browser.evaluate("held.length")
+
+    def deliver(self, index):
+        until(lambda: self.requests() > index)
+        self._browser.send("Runtime.evaluate", expression=f"held[{index}]()", awaitPromise=True)
+
 
 @pytest.fixture
 def browser(testbed):
@@ -80,6 +113,11 @@ def submit(browser, **fields):
     for name, value in fields.items():
         browser.fill(f"dialog [name='{name}']", value)
     browser.click("#confirm")
+
+
+def select_namespace(browser, namespace, kind="last_writer_wins"):
+    browser.wait_for("#namespace", namespace)
+    browser.fill("#namespace", f'{{"namespace":"{namespace}","kind":"{kind}"}}')
 
 
 def test_owner_browses_invites_and_votes(program, testbed, browser):
@@ -211,8 +249,7 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     assert entry("tea") is None
 
     ann.run("increment karma rust 41")
-    browser.wait_for("#namespace", "karma")
-    browser.fill("#namespace", '{"namespace":"karma","kind":"counter"}')
+    select_namespace(browser, "karma", "counter")
     browser.press("#entries", "rust")
     browser.press("dialog", "Add to it")
     submit(browser)
@@ -268,6 +305,17 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.press("#entries", "big")
     for word in "Add a value", "Edit", "Delete", "Admit a key", "Create invitation":
         assert word not in browser.text("body")
+    assert not browser.errors, browser.errors
+
+
+def test_stalled_connection_leads_the_page(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    open_dashboard(browser, ann)
+    line = SlowLine(browser, "snapshot")
+    browser.wait_for("#problem", "does not respond")
+    check_layouts(browser, "stalled")
+    line.deliver(0)
+    assert "does not respond" not in browser.text("#problem")
     assert not browser.errors, browser.errors
 
 

@@ -5,6 +5,7 @@ import { showInvitations, showMembers, showProposals, showRequests } from "./mem
 import { button, byId, element, paragraph, prose, request, show, table, without } from "./ui.js";
 
 const REFRESH_INTERVAL_MS = 1000;
+const RESPONSE_TIMEOUT_MS = 10_000;
 const TONES = { ok: "good", warning: "warning", failed: "bad" };
 
 // Move the token out of the address bar. It stays available to this tab.
@@ -111,10 +112,19 @@ function showSnapshot(snapshot) {
   document.querySelector("main").hidden = false;
 }
 
+function showSilence() {
+  const advice = "if you reach it through a tunnel, restart the tunnel";
+  show("problem", banner("bad", "Out of date: `interbot web` does not respond.", advice));
+}
+
 async function refresh() {
+  // A stalled tunnel keeps the request open, so only a timer reveals it. The request goes on,
+  // because a line may also just be slow.
+  const timer = setTimeout(showSilence, RESPONSE_TIMEOUT_MS);
   const snapshot = await request("snapshot").catch((error) => {
     show("problem", banner("bad", error.message));
   });
+  clearTimeout(timer);
   setTimeout(refresh, REFRESH_INTERVAL_MS);
   if (snapshot) showSnapshot(snapshot);
 }
