@@ -308,6 +308,30 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_double_click_submits_a_form_at_most_once(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    open_dashboard(browser, ann)
+    line = SlowLine(browser, "action")
+
+    # The first click opens a form, whose button may then be under the pointer.
+    browser.press("#members", "teabot")
+    browser.press("dialog", "Change role")
+    browser.click_with_mouse("#confirm", count=2)
+    assert line.requests() == 0
+    browser.click("#close")
+
+    # The owner clicks again before the response, and then just after it.
+    browser.click_with_mouse("#invite button", count=1)
+    browser.click_with_mouse("#invite button", count=1)
+    line.deliver(0)
+    browser.click_with_mouse("#invite button", count=2)
+    assert line.requests() == 1
+
+    browser.click_with_mouse("#invite button", count=1)
+    assert line.requests() == 2
+    assert not browser.errors, browser.errors
+
+
 def test_stalled_connection_leads_the_page(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     open_dashboard(browser, ann)

@@ -183,10 +183,15 @@ byId("admit").onclick = () =>
     ({ bot, name, role }) => ({ type: "admit", bot: bot.trim(), name, role }),
   );
 
-byId("invite").onsubmit = (event) => {
+byId("invite").onsubmit = async (event) => {
   event.preventDefault();
-  perform("invitation", { type: "invite", role: byId("role").value }, ({ invitation, message }) => [
+  const action = { type: "invite", role: byId("role").value };
+  // A second invitation would take the place of the first before the owner has seen it.
+  const create = event.target.querySelector("button");
+  create.disabled = true;
+  await perform("invitation", action, ({ invitation, message }) => [
     paragraph("", message),
     element("code", { class: "id" }, invitation),
   ]);
+  create.disabled = false;
 };

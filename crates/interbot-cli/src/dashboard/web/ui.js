@@ -142,6 +142,12 @@ let receiptTimer;
 byId("close").onclick = () => dialog.close();
 byId("receipt").onclick = () => show("receipt");
 
+// The second click of a double click submits no form. The first may have submitted it already, or
+// have put the button under the pointer by opening or closing a dialog.
+addEventListener("click", (event) => {
+  if (event.detail > 1 && event.target.type === "submit") event.preventDefault();
+});
+
 /**
  * Shows `content` in the dialog.
  *
