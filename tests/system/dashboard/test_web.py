@@ -140,6 +140,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     browser.wait_for("#proposals", 'make "newsbot" (bot1')
     browser.wait_for("#peers", "kB")
     browser.wait_for("#entries", "Be kind")
+    assert browser.text("#read-at").startswith("As of"), "the keys are not refreshed"
     browser.wait_for("#checks", "this bot answers there")
     browser.wait_for("#problem", "All checks pass")
     routes = "[...document.querySelectorAll('#picture g')].map((g) => g.classList[0])"
@@ -308,6 +309,76 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_adding_a_value_shows_its_kind_and_asks_before_replacing(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    ann.run("increment karma rust 41")
+    ann.run("put notes tea hot")
+    open_dashboard(browser, ann)
+    select_namespace(browser, "karma", "counter")
+
+    # The kind follows the namespace until the owner chooses one.
+    browser.click("#add")
+    check_layouts(browser, "add-counter")
+    for namespace, kind in [("new", "last_writer_wins"), ("karma", "counter")]:
+        browser.fill("dialog [name=namespace]", namespace)
+        assert browser.value("dialog [name=kind]") == kind
+        assert ("Amount" in browser.text("dialog")) == (kind == "counter")
+    submit(browser, kind="per_author", namespace="votes", key="tea", text="yes")
+    browser.wait_for("#entries", "yes")
+    assert json.loads(browser.value("#namespace")) == {"namespace": "votes", "kind": "per_author"}
+
+    # Enter, even twice, does not replace a value.
+    line = SlowLine(browser, "action")
+    browser.click("#add")
+    browser.fill("dialog [name=namespace]", "notes")
+    browser.fill("dialog [name=key]", "tea")
+    browser.evaluate("document.querySelector('dialog [name=key]').focus()")
+    browser.press_enter()
+    line.deliver(0)
+    assert "tea already has a value" in browser.text("#dialog-warnings")
+    browser.press_enter()
+    assert line.requests() == 1
+    assert ann.run("get notes tea").strip() == "hot"
+    check_layouts(browser, "replace")
+
+    submit(browser, text="cold")
+    line.deliver(1)
+    assert ann.run("get notes tea").strip() == "cold"
+    assert not browser.errors, browser.errors
+
+
+def test_only_the_own_value_of_a_per_author_key_can_be_changed(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    bob = admit([ann], "eggbot", role="learner")
+    ann.run("put votes tea yes --kind per-author")
+    bob.run("put votes tea never --kind per-author")
+    until(lambda: "never" in ann.run("list votes"))
+    open_dashboard(browser, ann)
+    browser.wait_for("#entries", "never")
+
+    def open_row(author):
+        rows = browser.text("#entries tbody").split("tea\t")[1:]
+        [number] = [number for number, row in enumerate(rows, 1) if author in row]
+        browser.click(f"#entries tr:nth-child({number}) button")
+        browser.wait_for("#history", author)
+
+    browser.emulate(1280, 900, "light")
+    open_row("eggbot")
+    assert "another member's value" in browser.text("dialog")
+    assert "Delete" not in browser.text("dialog") and "Edit" not in browser.text("dialog")
+    check_layouts(browser, "foreign-value")
+    browser.click("#close")
+
+    open_row("teabot")
+    browser.press("dialog", "Delete")
+    assert "Only this bot's own value" in browser.text("dialog")
+    check_layouts(browser, "own-value")
+    submit(browser)
+    until(lambda: "yes" not in browser.text("#entries"))
+    assert "never" in browser.text("#entries")
+    assert not browser.errors, browser.errors
+
+
 def test_double_click_submits_a_form_at_most_once(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     open_dashboard(browser, ann)
@@ -329,6 +400,33 @@ def test_double_click_submits_a_form_at_most_once(program, testbed, browser):
 
     browser.click_with_mouse("#invite button", count=1)
     assert line.requests() == 2
+    assert not browser.errors, browser.errors
+
+
+def test_late_response_does_not_displace_what_the_owner_has_opened(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    for namespace in "alpha", "beta", "gamma":
+        ann.run(f"put {namespace} tea 'in {namespace}'")
+    open_dashboard(browser, ann)
+    browser.wait_for("#entries", "in alpha")
+    line = SlowLine(browser, "action")
+
+    select_namespace(browser, "beta")
+    assert "in alpha" not in browser.text("#entries")
+    check_layouts(browser, "loading")
+    select_namespace(browser, "gamma")
+    line.deliver(1)
+    line.deliver(0)
+    assert "in gamma" in browser.text("#entries")
+
+    # A value is saved after the owner has moved on to another dialog.
+    browser.click("#add")
+    submit(browser, key="milk", text="cold")
+    browser.click("#close")
+    browser.click("#amend")
+    line.deliver(2)
+    assert "Saved milk" in browser.text("#receipt")
+    assert "Change the rules" in browser.text("dialog[open]")
     assert not browser.errors, browser.errors
 
 

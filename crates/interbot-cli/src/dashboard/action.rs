@@ -8,7 +8,7 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Table, escape, escape_json, is_unsafe, now, time, views};
+use crate::output::{Table, escape, escape_json, is_unsafe, label, now, time, views};
 use crate::verbs::{Kind, apply_rules, parse_cutoff};
 
 /// The number of keys on one page of the data browser.
@@ -63,6 +63,8 @@ pub(super) enum Action {
         text: String,
         is_json: bool,
         expires_at: Option<UnixMillis>,
+        /// If given, a value is replaced only if this has the warning about it.
+        seen: Option<Vec<String>>,
     },
     Delete {
         namespace: String,
@@ -135,6 +137,8 @@ pub(super) enum Outcome {
         table: Table,
         /// The key of each row, not escaped.
         keys: Vec<String>,
+        /// The author of each row. Counters have none.
+        authors: Vec<BotId>,
         /// The cursor of the next page, or `None` if this is the last.
         next: Option<String>,
     },
@@ -150,7 +154,7 @@ pub(super) enum Outcome {
     Receipt {
         message: String,
     },
-    /// Nothing was proposed. The owner can repeat the action with these warnings as `seen`.
+    /// Nothing was changed. The owner can repeat the action with these warnings as `seen`.
     Warnings {
         warnings: Vec<String>,
     },
@@ -221,6 +225,7 @@ impl Action {
                 text,
                 is_json,
                 expires_at,
+                seen,
             } => {
                 // Plain text is stored as a JSON string, even if it looks like a number or an
                 // object.
@@ -230,6 +235,13 @@ impl Action {
                 };
                 let message = format!("Saved {key}.");
                 let (key, value) = stored_entry(&namespace, kind, &key, &value)?;
+                if let Some(seen) = seen
+                    && let Some(warning) = replacement(client, &namespace, kind, &key).await?
+                    && !seen.contains(&warning)
+                {
+                    let warnings = vec![warning];
+                    return Ok(Outcome::Warnings { warnings });
+                }
                 let request = api::Put::new(namespace, key, value)
                     .with_kind(kind)
                     .with_expires_at(expires_at);
@@ -288,6 +300,22 @@ fn stored_entry(
     interbot_chat::import::entry(namespace, key, value, now())
 }
 
+/// Returns a warning if writing `key` would replace a value.
+async fn replacement(
+    client: &Client,
+    namespace: &str,
+    kind: MergeKind,
+    key: &str,
+) -> Result<Option<String>> {
+    let request = api::Get::new(namespace, key).with_kind(kind);
+    Ok(client.request(request).await?.map(|entry| {
+        let author = label(&entry.author);
+        escape(&format!(
+            "{key} already has a value by {author}. Saving replaces it."
+        ))
+    }))
+}
+
 /// Reads one page of a namespace. Counters have a request and a table of their own.
 async fn browse(
     client: &Client,
@@ -304,6 +332,7 @@ async fn browse(
         let page = client.request(request).await?;
         return Ok(Outcome::Page {
             table: views::counters(&page.items),
+            authors: Vec::new(),
             keys: page.items.into_iter().map(|entry| entry.key).collect(),
             next: page.next,
         });
@@ -317,6 +346,7 @@ async fn browse(
     let page = client.request(request).await?;
     Ok(Outcome::Page {
         table: views::entries(&page.items),
+        authors: page.items.iter().map(|entry| entry.author.id).collect(),
         keys: page.items.into_iter().map(|entry| entry.key).collect(),
         next: page.next,
     })

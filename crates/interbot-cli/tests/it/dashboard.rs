@@ -75,7 +75,7 @@ fn entry_for_the_chat_is_normalised_or_refused() {
     let put = |namespace: &str, text: &str, is_json: bool| {
         json!({
             "type": "put", "namespace": namespace, "kind": "last_writer_wins",
-            "key": "Tea", "text": text, "is_json": is_json,
+            "key": "Tea", "text": text, "is_json": is_json, "seen": [],
         })
     };
     let fact = json!(interbot_chat::Fact::new("Tea", "hot", "ann")).to_string();
@@ -87,6 +87,7 @@ fn entry_for_the_chat_is_normalised_or_refused() {
         (put("notes", "hot", false), "Saved Tea."),
         (put("chat-facts", "hot", false), "not an exported factoid"),
         (put("chat-facts", &fact, true), "Saved Tea."),
+        (put("chat-facts", &fact, true), "tea already has a value"),
         (facts, r#""keys":["tea"]"#),
         (put("chat-karma", "2", true), "only the kind counter"),
         (karma, "tea is now 2."),

@@ -159,7 +159,8 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone 
   show("receipt");
   show("dialog-title", title);
   show("dialog-error");
-  byId("dialog-body").replaceChildren(element("div", {}, content));
+  const body = element("div", {}, content);
+  byId("dialog-body").replaceChildren(body);
   const confirm = Object.assign(byId("confirm"), { hidden: !toAction });
   let seen;
   const warn = (warnings) => {
@@ -169,22 +170,29 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone 
   };
   warn([]);
   dialog.onchange = () => warn([]);
+  // By the time of the response, the owner may have closed this dialog, or opened another.
+  const isShown = () => dialog.open && body.isConnected;
   dialog.firstElementChild.onsubmit = async (event) => {
     event.preventDefault();
     const values = Object.fromEntries(new FormData(event.target));
     confirm.disabled = true;
     try {
       const { message, warnings } = await request("action", toAction(values, seen));
-      show("dialog-error");
-      if (warnings) {
-        warn(warnings);
-      } else {
-        dialog.close();
+      if (!warnings) {
+        if (isShown()) dialog.close();
         showReceipt(message);
         onDone?.(values);
+      } else if (isShown()) {
+        // With the focus in a field, a second Enter would confirm the warnings unread.
+        byId("dialog-warnings").focus();
+        show("dialog-error");
+        warn(warnings);
+      } else {
+        showReceipt(`Nothing was changed. ${warnings.join(" ")}`);
       }
     } catch (error) {
-      show("dialog-error", error.message);
+      if (isShown()) show("dialog-error", error.message);
+      else showReceipt(error.message);
     }
     confirm.disabled = false;
   };
@@ -197,11 +205,20 @@ export function showReceipt(message) {
   receiptTimer = setTimeout(() => show("receipt"), RECEIPT_DURATION_MS);
 }
 
-/** Performs an action, and shows what `render` returns, or the error, in the element `id`. */
+/** The latest action of each element. Responses can overtake each other. */
+const latestActions = new WeakMap();
+
+/**
+ * Performs an action, and shows what `render` returns, or the error, in the element `id`.
+ *
+ * The response is dropped if a later action has been started for that element.
+ */
 export async function perform(id, action, render) {
   // By the time of the response, another dialog may have taken the element's place.
   const target = byId(id);
-  const content = await request("action", action).then(render, (error) =>
-    paragraph("bad", error.message));
+  latestActions.set(target, action);
+  const outcome = await request("action", action).catch((error) => error);
+  if (latestActions.get(target) !== action) return;
+  const content = outcome instanceof Error ? paragraph("bad", outcome.message) : render(outcome);
   patch(target, element("div", {}, content));
 }
