@@ -568,7 +568,8 @@ pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
         let mut unfinished = tempfile::Builder::new().make_in(&dir, |it| File::create_new(it))?;
         unfinished.as_file_mut().write_all(bytes)?;
         unfinished.as_file().sync_all()?;
-        unfinished.persist_noclobber(file)?;
+        // The temporary path is absolute, and both must be on one mount.
+        unfinished.persist_noclobber(std::path::absolute(file)?)?;
         // Other systems cannot open a directory.
         if cfg!(unix) {
             File::open(dir)?.sync_all()?;
