@@ -41,6 +41,7 @@ request_types! {
         /// The bot's public key.
         pub id: BotId,
         /// Its writes after this time are void, and all of them if it is 0. By default none are.
+        /// A value from 1 to below 10^11 is refused, because it would be in seconds.
         pub cutoff_at: Option<UnixMillis>,
     }
 
@@ -201,7 +202,8 @@ request_types! {
             /// another role.
             role: MemberRole,
             /// Only for the role reader: the member's entries that are dated after this time become
-            /// void, as after a removal.
+            /// void, as after a removal. A value from 1 to below 10^11 is refused, because it would
+            /// be in seconds.
             cutoff_at: Option<UnixMillis>,
         },
         /// Gives a member another name. This changes nothing else, and ends no other proposal.
@@ -221,7 +223,8 @@ request_types! {
             /// Defaults to the time of this request, so that what the member writes during the vote
             /// is void, with all that it has added since its start to the counters that it touches.
             /// A reader keeps an earlier cutoff by default. Any time from 2^53 − 1 on keeps
-            /// everything.
+            /// everything. A value from 1 to below 10^11 is refused, because it would be in
+            /// seconds.
             cutoff_at: Option<UnixMillis>,
         },
         /// Replaces the community's rules.
