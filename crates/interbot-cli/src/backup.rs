@@ -9,8 +9,9 @@ use interbot_host::control::Client;
 use interbot_host::{Backup, DataDir};
 use serde_json::json;
 
-use crate::config::{Config, named_path};
+use crate::config::Config;
 use crate::error::{Context, Result, invalid};
+use crate::files::named_path;
 use crate::output::{Output, time};
 use crate::session::connect;
 

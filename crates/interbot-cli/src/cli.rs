@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::config::{Config, ConfigArgs, named_path};
+use crate::config::{Config, ConfigArgs};
 use crate::error::{Context, EXIT_STATUS_HELP, Result};
+use crate::files::named_path;
 use crate::output::{HEADING, Output};
 use crate::session::Session;
 use crate::verbs::{DataVerb, MembershipVerb, MessagingVerb, StatusVerb};

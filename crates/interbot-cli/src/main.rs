@@ -25,6 +25,7 @@ mod demo;
 mod diagnostics;
 mod doctor;
 mod error;
+mod files;
 mod http;
 mod keys;
 mod log_queue;

@@ -21,8 +21,8 @@ use interbot_chat::{Chat, Config, Facts, Key, Message};
 use serde_json::json;
 
 use self::cluster::{Cluster, KEEPALIVE_TIMEOUT};
-use crate::config::read_text;
 use crate::error::{Result, invalid};
+use crate::files::read_text;
 use crate::output::{Output, Tone};
 
 /// How long one step may take. It is far more than a busy computer needs.

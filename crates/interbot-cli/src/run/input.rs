@@ -7,8 +7,8 @@ use interbot::api::{FormerBot, NamedBot};
 use interbot::data::Quota;
 use interbot::{BotId, Invitation, UnixMillis};
 
-use crate::config::read_text;
 use crate::error::{Context, Result, invalid};
+use crate::files::read_text;
 use crate::output::{Output, parse_rfc3339};
 
 /// Reads the invitation that `argument` denotes: the text itself, `@FILE`, or `-` for standard

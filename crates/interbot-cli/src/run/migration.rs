@@ -13,8 +13,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::log::Log;
 use super::network::Network;
 use super::relay;
-use crate::config::{read_text, write_file};
 use crate::error::{Context, Result};
+use crate::files::{read_text, replace_file};
 
 /// The file in the data directory that describes the latest migration.
 const REPORT_FILE: &str = "last-migration.txt";
@@ -110,8 +110,8 @@ impl Migrator {
     /// Passes a report to the log, to `interbot migrate` and to a chat session.
     fn publish(&self, report: &str, log: &Log) {
         log.notice(report);
-        if let Err(error) = write_file(&self.data_dir, REPORT_FILE, report)
-            .and_then(|()| write_file(&self.data_dir, UNREAD_FILE, ""))
+        if let Err(error) = replace_file(&self.data_dir, REPORT_FILE, report)
+            .and_then(|()| replace_file(&self.data_dir, UNREAD_FILE, ""))
         {
             log.notice(&format!("Cannot write {REPORT_FILE}: {error}."));
         }
@@ -202,14 +202,14 @@ impl Applications {
     ) -> Result<(Migration, &'static str)> {
         let dir = &self.migrator.data_dir;
         let status = bot.status().await?;
-        let _ = write_file(dir, REPORT_FILE, "The bot is applying.");
+        let _ = replace_file(dir, REPORT_FILE, "The bot is applying.");
         let parsed = parse_invitation(invitation)?;
         let notice = migration_notice(&status, &parsed);
         log.notice(notice);
 
         // If the bot stops during the move, this file lets the next start report the outcome.
         let community = parsed.community().to_string();
-        write_file(dir, PENDING_FILE, &community)
+        replace_file(dir, PENDING_FILE, &community)
             .context(format_args!("cannot write {PENDING_FILE}"))?;
 
         let warnings = [

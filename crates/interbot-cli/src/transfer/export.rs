@@ -9,8 +9,8 @@ use interbot_host::transfer;
 
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
-use crate::config::create_file;
 use crate::error::Result;
+use crate::files::create_file;
 use crate::output::{count, millis, now, parse_rfc3339};
 use crate::session::Session;
 use crate::verbs::Kind;

@@ -14,8 +14,8 @@ use serde_json::json;
 use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
 use super::report::Report;
-use crate::config::read_bytes;
 use crate::error::{Result, invalid};
+use crate::files::read_bytes;
 use crate::output::{count, now};
 use crate::session::Session;
 

@@ -16,8 +16,8 @@ use interbot::{BotId, UnixMillis};
 use serde_json::json;
 
 use super::{proof, recovery};
-use crate::config::{named_path, read_text};
 use crate::error::{Result, invalid};
+use crate::files::{named_path, read_text};
 use crate::output::{Table, escape_lines, id_prefix, labels, millis, now, time, views};
 use crate::session::Session;
 

@@ -22,8 +22,8 @@ pub(crate) use self::membership::{MembershipVerb, RULES_HELP, apply_rules};
 pub(crate) use self::messaging::MessagingVerb;
 pub(crate) use self::proof::VerifyArgs;
 pub(crate) use self::status::StatusVerb;
-use crate::config::read_text;
 use crate::error::Result;
+use crate::files::read_text;
 
 /// An application value on the command line.
 #[derive(Args)]

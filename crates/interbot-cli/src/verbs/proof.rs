@@ -9,8 +9,8 @@ use interbot::crypto::RustCrypto;
 use interbot::membership::{InvalidProof, Proof};
 use serde_json::json;
 
-use crate::config::{create_file, read_bytes};
 use crate::error::{Result, invalid};
+use crate::files::{create_file, read_bytes};
 use crate::output::{Output, views};
 use crate::session::Session;
 
