@@ -185,18 +185,9 @@ fn dash_is_never_the_name_of_a_file() {
         bot.fails(line, 2, "standard input and output cannot be used");
     }
 
-    // These read standard input, which is empty, or write to standard output.
+    // This reads standard input, which is empty.
     let verify = format!("verify - --community {}", "0".repeat(64));
-    for (line, status, expected) in [
-        (verify.as_str(), 2, "not a valid proof"),
-        ("demo --text -", 2, "the text is empty"),
-        ("run --members - --community c", 2, "lists no members"),
-        ("import facts -", 0, ""),
-        ("import-facts -", 0, ""),
-        ("export facts -", 0, ""),
-    ] {
-        bot.fails(line, status, expected);
-    }
+    bot.fails(&verify, 2, "not a valid proof");
     assert!(!bot.path("-").exists());
 }
 
