@@ -132,9 +132,11 @@ fn closed_pipe_ends_a_stream_but_hides_no_failure() {
     let bob = ann.admit("bob", "learner");
     bob.run("send ann hello");
     ann.write("rows.json", r#"{"": "no key"}"#);
+    ann.run("keygen --data-dir stopped");
     for (line, status) in [
         ("inbox --acknowledge", 0),
         ("members", 0),
+        ("doctor --data-dir stopped", 1),
         ("import facts rows.json --no-wait", 2),
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
