@@ -274,6 +274,24 @@ fn standard_input_and_default_certificate_of_server_are_refused() {
 }
 
 #[test]
+fn cut_from_the_records_is_reported() {
+    let directory = temp_directory("cut");
+    let (_server, url) = Program::server(&directory);
+    std::fs::write(directory.join("ann.key.records"), b"\x03").unwrap();
+
+    // The post is too long, so the peer exits once it has opened its records.
+    let output = Command::new(PROGRAM)
+        .args(["--name", "ann", "--key", "ann.key", "--ca", "server.pem"])
+        .args(["--server", &url, "--post", &"x".repeat(5_000)])
+        .current_dir(&directory)
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("moved to ann.key.records.cut1"), "{error}");
+    std::fs::remove_dir_all(&directory).unwrap();
+}
+
+#[test]
 fn name_survives_killed_server_until_operator_frees_it() {
     let directory = temp_directory("names");
     let registers = |url: &str, key: &str| {
