@@ -139,12 +139,21 @@ fn special_file_and_symbolic_link_are_not_replaced() {
     node.wait_for_diagnostic("the peers are not saved");
 
     // A node that starts later has saved the hub, so the first would have done so too.
-    fs::write(&target, "").unwrap();
     std::os::unix::fs::symlink(&target, &link).unwrap();
     let later_dir = tempfile::tempdir().unwrap();
     let _later = start(later_dir.path(), &link, &["--dial", &hub.v1()]);
     wait_until_saved(&target, &hub);
     assert!(!fifo.is_file() && link.is_symlink());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn link_to_a_deleted_file_is_only_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let deleted = tempfile::tempfile().unwrap();
+    let descriptor = std::os::fd::AsRawFd::as_raw_fd(&deleted);
+    let link = format!("/proc/{}/fd/{descriptor}", std::process::id());
+    start(dir.path(), link.as_ref(), &[]).wait_for_diagnostic("the peers are not saved");
 }
 
 #[test]

@@ -52,16 +52,16 @@ impl PeerFile {
             );
         }
 
-        // A save renames a new file to this path. As root, that would replace a device such as
-        // `/dev/null`, or a symbolic link such as `/dev/stdin`.
-        let target = path.canonicalize().or_else(|_| path::absolute(path));
-        let is_special = path.metadata().is_ok_and(|file| !file.is_file());
+        // A save renames a new file to `target`, which would replace a device, or a link that
+        // cannot be resolved, such as `/dev/stdin` on a deleted file.
+        let target = resolve(path).map_err(|error| invalid_file(path, error))?;
+        let is_special = target.symlink_metadata().is_ok_and(|file| !file.is_file());
         if is_special {
             eprintln!("warning: {name} is not a regular file, so the peers are not saved");
         }
 
         Ok(Self {
-            path: target.map_err(|error| invalid_file(path, error))?,
+            path: target,
             is_read_only: is_foreign || is_special,
             saved_revision: node.peers_revision(),
             is_failing: false,
@@ -99,6 +99,14 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     file.take(MAX_FILE_LEN as u64 + 1)
         .read_to_end(&mut content)?;
     Ok(content)
+}
+
+/// Makes `path` absolute, and follows its links if possible. Creates the missing target of a link.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    if path.is_symlink() && !path.exists() {
+        File::create(path)?;
+    }
+    path.canonicalize().or_else(|_| path::absolute(path))
 }
 
 /// Replaces a file so that a crash leaves either the old content or the new one.
