@@ -211,6 +211,21 @@ fn chain(dir: &Path) -> (PathBuf, String) {
     (path, blockstamp(&blocks[blocks.len() - 1]))
 }
 
+/// Runs the program with a closed standard output, and asserts that it fails because of `cause`.
+fn assert_fails(arguments: &str, cause: &str) {
+    let dir = tempfile::tempdir().expect("the directory can be created");
+    let (_, closed_pipe) = std::io::pipe().expect("the pipe can be created");
+    let output = Command::new(env!("CARGO_BIN_EXE_interbot-ws2p"))
+        .args(["--currency", "g1"])
+        .args(arguments.split(' '))
+        .current_dir(&dir)
+        .stdout(closed_pipe)
+        .output()
+        .expect("the program starts");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains(cause), "{error}");
+}
+
 #[test]
 #[cfg(unix)]
 fn node_starts_after_a_kill_while_it_created_its_key() {

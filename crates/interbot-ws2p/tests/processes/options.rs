@@ -227,3 +227,16 @@ fn privileged_only_node_links_only_with_privileged_keys() {
     let _privileged = NodeProcess::start(dir.path(), "privileged", &dial);
     assert_eq!(node.wait("connected", &json!({}))["pubkey"], key);
 }
+
+#[test]
+fn dash_is_refused_as_the_name_of_a_file() {
+    assert_fails("--key - --peers peers", "standard input");
+    assert_fails("--key key --peers -", "standard input");
+    assert_fails("--key key --peers peers --blocks -", "standard input");
+    assert_fails("--key key --peers peers --members -", "standard input");
+}
+
+#[test]
+fn node_fails_if_it_cannot_print() {
+    assert_fails("--key key --listen 127.0.0.1:0", "cannot print");
+}

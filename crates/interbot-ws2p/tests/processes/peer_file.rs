@@ -212,27 +212,8 @@ fn failed_save_is_reported_and_retried() {
 }
 
 #[test]
-fn node_fails_without_a_peer_a_named_file_or_an_output() {
-    let dir = tempfile::tempdir().unwrap();
-    for (arguments, cause) in [
-        ("--key key --peers peers", "no peer to dial"),
-        ("--key - --peers peers", "standard input"),
-        ("--key key --peers -", "standard input"),
-        ("--key key --peers peers --blocks -", "standard input"),
-        ("--key key --peers peers --members -", "standard input"),
-        ("--key key --listen 127.0.0.1:0", "cannot print"),
-    ] {
-        let (_, closed_pipe) = std::io::pipe().unwrap();
-        let output = Command::new(env!("CARGO_BIN_EXE_interbot-ws2p"))
-            .args(["--currency", "g1"])
-            .args(arguments.split(' '))
-            .current_dir(dir.path())
-            .stdout(closed_pipe)
-            .output()
-            .unwrap();
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains(cause), "{error}");
-    }
+fn node_without_any_way_to_a_peer_does_not_start() {
+    assert_fails("--key key --peers peers", "no peer to dial");
 }
 
 #[test]
