@@ -194,7 +194,8 @@ fn commands_list_join_attach_save_leave_and_quit() {
     ann.type_line("//back in tea");
     bob.expect_message("ann", "/back in tea");
     ann.type_line("/quit");
-    assert!(ann.child.wait().unwrap().success());
+    // One of her attachments was refused.
+    assert_eq!(ann.child.wait().unwrap().code(), Some(1));
     assert_eq!(bob.next("channel")["members"].as_array().unwrap().len(), 1);
 }
 
@@ -220,7 +221,7 @@ fn quit_waits_for_messages_and_fails_if_one_is_lost() {
     // Ann is dead but still a member, so she acknowledges nothing.
     drop(ann);
     bob.type_line("hello\n/quit");
-    for script in ["hello", "hello\n/leave", "/leave\nhello"] {
+    for script in ["hello", "hello\n/leave", "/leave\nhello", "/attach missing"] {
         let mut job = open("job", &[]);
         job.type_line(&format!("{script}\n/quit"));
         job.next("refused");

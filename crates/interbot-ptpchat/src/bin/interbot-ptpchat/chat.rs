@@ -45,8 +45,8 @@ pub(crate) struct Chat {
     pub(crate) release_at: Option<Instant>,
     /// The recipients of the sent copies that are neither acknowledged nor reported, by message id.
     pub(crate) unacked: BTreeMap<Guid, ChatNode>,
-    /// Whether any of the user's messages was refused, given up or reported as undelivered.
-    pub(crate) has_lost_message: bool,
+    /// Whether any line was refused, or any message was given up or reported as undelivered.
+    pub(crate) has_failed: bool,
     /// The latest received attachments, by the numbers that `/save` takes.
     pub(crate) attachments: BTreeMap<u64, Attachment>,
     pub(crate) is_quitting: bool,
@@ -65,7 +65,7 @@ impl Chat {
             held: Vec::new(),
             release_at: None,
             unacked: BTreeMap::new(),
-            has_lost_message: false,
+            has_failed: false,
             attachments: BTreeMap::new(),
             is_quitting: false,
         }
@@ -155,7 +155,6 @@ impl Chat {
         let drafts: Vec<_> = self.held.extract_if(.., is_due).collect();
         for draft in drafts {
             let result = self.send(draft);
-            self.has_lost_message |= result.is_err();
             self.report(result)?;
         }
         Ok(())
@@ -166,7 +165,6 @@ impl Chat {
         let is_left = |draft: &mut Draft| !self.joined.contains(&draft.channel);
         let drafts: Vec<_> = self.held.extract_if(.., is_left).collect();
         for Draft { channel, .. } in drafts {
-            self.has_lost_message = true;
             let message = format!("a held message was not sent to {channel}");
             self.report(Err(io_error(message)))?;
         }
@@ -235,7 +233,7 @@ impl Chat {
             }
             Event::Undelivered(to, id) => {
                 self.unacked.remove(&id);
-                self.has_lost_message = true;
+                self.has_failed = true;
                 let text = format!(
                     "error: a message could not be delivered to {}",
                     display_name(&to)

@@ -58,7 +58,7 @@ impl Chat {
         self.give_up_held()
     }
 
-    pub(crate) fn report(&self, result: Result<Reply, Error>) -> io::Result<()> {
+    pub(crate) fn report(&mut self, result: Result<Reply, Error>) -> io::Result<()> {
         match result {
             Ok(Reply::Silent) => Ok(()),
             Ok(Reply::Event {
@@ -67,6 +67,7 @@ impl Chat {
                 lines,
             }) => self.emit(name, fields, lines),
             Err(error) => {
+                self.has_failed = true;
                 let fields = json!({"why": error.message, "hint": error.hint});
                 self.emit(
                     "refused",
@@ -153,15 +154,11 @@ impl Chat {
         text: &str,
         attachments: Vec<Attachment>,
     ) -> Result<Reply, Error> {
-        let result = self.current().and_then(|channel| {
-            self.send(Draft {
-                channel,
-                text: text.into(),
-                attachments,
-            })
-        });
-        self.has_lost_message |= result.is_err();
-        result
+        self.send(Draft {
+            channel: self.current()?,
+            text: text.into(),
+            attachments,
+        })
     }
 
     /// Sends a message, or holds it if its channel has no other reachable member.

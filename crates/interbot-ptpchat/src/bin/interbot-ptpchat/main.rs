@@ -179,8 +179,8 @@ async fn run(args: Args) -> Result<(), Error> {
         .await
         .map_err(|error| io_error(error).context("cannot print"))?;
 
-    if chat.is_quitting && chat.has_lost_message {
-        return Err(io_error("not every message was delivered"));
+    if chat.is_quitting && chat.has_failed {
+        return Err(io_error("a line was refused, or a message was lost"));
     }
     Ok(())
 }
