@@ -104,6 +104,7 @@ impl Chat {
 
     /// Executes all pending actions of the state machine, and reports nodes that do not respond.
     pub(crate) async fn execute_actions(&mut self) -> io::Result<()> {
+        self.give_up_held()?;
         self.release_held()?;
         while let Some(action) = self.node.poll() {
             match action {
@@ -161,7 +162,7 @@ impl Chat {
     }
 
     /// Discards and reports the held messages of the channels that this node has left.
-    pub(crate) fn give_up_held(&mut self) -> io::Result<()> {
+    fn give_up_held(&mut self) -> io::Result<()> {
         let is_left = |draft: &mut Draft| !self.joined.contains(&draft.channel);
         let drafts: Vec<_> = self.held.extract_if(.., is_left).collect();
         for Draft { channel, .. } in drafts {

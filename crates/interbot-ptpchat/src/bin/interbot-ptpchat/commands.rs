@@ -54,8 +54,7 @@ impl Chat {
             None if line.trim().is_empty() => Ok(Reply::Silent),
             None => self.send_to_current(line, Vec::new()),
         };
-        self.report(result)?;
-        self.give_up_held()
+        self.report(result)
     }
 
     pub(crate) fn report(&mut self, result: Result<Reply, Error>) -> io::Result<()> {

@@ -212,22 +212,15 @@ async fn converse(chat: &mut Chat, address: SocketAddr) -> io::Result<()> {
         }
     }
 
-    // A script enters its message and `/quit` before any other member has been found.
-    let end = tokio::time::Instant::now() + QUIT_TIMEOUT;
-    while chat.is_quitting {
-        chat.execute_actions().await?;
-        if chat.held.is_empty() && chat.unacked.is_empty() {
-            break;
-        }
+    if chat.is_quitting {
         tokio::select! {
-            () = chat.handle_next_input() => {}
-            () = tokio::time::sleep_until(end) => break,
-            _ = &mut interrupt => break,
+            result = finish_messages(chat) => result?,
+            () = tokio::time::sleep(QUIT_TIMEOUT) => {}
+            _ = interrupt => {}
         }
     }
 
     chat.leave_all();
-    chat.give_up_held()?;
     let end = tokio::time::Instant::now() + SHUTDOWN_GRACE;
     loop {
         chat.execute_actions().await?;
@@ -237,6 +230,18 @@ async fn converse(chat: &mut Chat, address: SocketAddr) -> io::Result<()> {
         {
             return chat.give_up_unacked();
         }
+    }
+}
+
+/// Runs the chat until no message is held or unacknowledged. A script enters its message and
+/// `/quit` before any other member has been found.
+async fn finish_messages(chat: &mut Chat) -> io::Result<()> {
+    loop {
+        chat.execute_actions().await?;
+        if chat.held.is_empty() && chat.unacked.is_empty() {
+            return Ok(());
+        }
+        chat.handle_next_input().await;
     }
 }
 
