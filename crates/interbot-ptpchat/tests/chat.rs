@@ -245,7 +245,8 @@ fn key_on_standard_input_is_refused() {
             .output()
             .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(error.contains("standard input"), "{error}");
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("are sent as messages"), "{error}");
     }
 }
 
