@@ -332,6 +332,7 @@ def test_adding_a_value_shows_its_kind_and_asks_before_replacing(program, testbe
     browser.click("#add")
     browser.fill("dialog [name=namespace]", "notes")
     browser.fill("dialog [name=key]", "tea")
+    browser.fill("dialog [name=text]", "cold")
     browser.evaluate("document.querySelector('dialog [name=key]').focus()")
     browser.press_enter()
     line.deliver(0)
@@ -341,9 +342,20 @@ def test_adding_a_value_shows_its_kind_and_asks_before_replacing(program, testbe
     assert ann.run("get notes tea").strip() == "hot"
     check_layouts(browser, "replace")
 
-    submit(browser, text="cold")
+    # After a correction, one click saves.
+    browser.evaluate("document.querySelector('dialog [name=key]').focus()")
+    browser.send("Input.insertText", text="pot")
+    browser.click_with_mouse("#confirm", 1)
     line.deliver(1)
-    assert ann.run("get notes tea").strip() == "cold"
+    assert ann.run("get notes teapot").strip() == "cold"
+
+    browser.click("#add")
+    sent = line.requests()
+    submit(browser, namespace="notes", key="tea", text="green")
+    line.deliver(sent)
+    submit(browser)
+    line.deliver(sent + 1)
+    assert ann.run("get notes tea").strip() == "green"
     assert not browser.errors, browser.errors
 
 

@@ -169,7 +169,8 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone 
     confirm.textContent = seen.length > 0 ? `${verb} anyway` : verb;
   };
   warn([]);
-  dialog.onchange = () => warn([]);
+  // A text field's `change` comes when the button is pressed, and would move it from the pointer.
+  dialog.oninput = () => warn([]);
   // By the time of the response, the owner may have closed this dialog, or opened another.
   const isShown = () => dialog.open && body.isConnected;
   dialog.firstElementChild.onsubmit = async (event) => {
