@@ -212,11 +212,17 @@ fn quit_waits_for_messages_and_fails_if_one_is_lost() {
     bob.wait_for_members(2);
 
     // In a closed channel, the job learns of Ann and Bob one by one.
-    let mut job = open("job", &dial);
-    job.type_line("hello\n/quit");
-    assert_eq!(job.child.wait().unwrap().code(), Some(0));
-    ann.expect_message("job", "hello");
-    bob.expect_message("job", "hello");
+    for (name, channel_events) in [("early", 0), ("late", 2)] {
+        let mut job = open(name, &dial);
+        for _ in 0..channel_events {
+            job.next("channel");
+        }
+        job.type_line("hello\n/quit");
+        job.next("held");
+        assert_eq!(job.child.wait().unwrap().code(), Some(0));
+        ann.expect_message(name, "hello");
+        bob.expect_message(name, "hello");
+    }
 
     // Ann is dead but still a member, so she acknowledges nothing.
     drop(ann);

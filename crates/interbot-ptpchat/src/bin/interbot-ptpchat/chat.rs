@@ -16,7 +16,7 @@ use crate::{Args, Clock, io_error};
 
 /// Maximum number of held messages, and of attachments that can be saved.
 pub(crate) const MAX_PENDING: usize = 100;
-/// How long held messages still wait once the first other member is known. A message goes only to
+/// How long messages are held once a channel's first other member is known. A message goes only to
 /// the known members, and they accept it only if they know its sender. Each side announces itself
 /// at most once per second.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
@@ -39,9 +39,9 @@ pub(crate) struct Chat {
     pub(crate) joined: Vec<String>,
     /// The members of each channel, as last reported to the user.
     members: BTreeMap<String, Vec<ChatNode>>,
-    /// Messages that the user entered while their channel had no other member, or behind those.
+    /// Messages that the user entered while their channel had no other member, or just after that.
     pub(crate) held: Vec<Draft>,
-    /// When to send the held messages of the channels in which a member has been found.
+    /// Until when all messages are held, because a channel's first other member has been found.
     pub(crate) release_at: Option<Instant>,
     /// The recipients of the sent copies that are neither acknowledged nor reported, by message id.
     pub(crate) unacked: BTreeMap<Guid, ChatNode>,
@@ -139,10 +139,6 @@ impl Chat {
         self.joined.retain(|joined| joined != channel);
         self.members.remove(channel);
         self.node.leave(self.clock.now(), channel).is_ok()
-    }
-
-    pub(crate) fn is_holding_for(&self, channel: &str) -> bool {
-        self.held.iter().any(|draft| draft.channel == channel)
     }
 
     /// Sends the held messages that are due.
@@ -252,8 +248,7 @@ impl Chat {
 
     /// Reports who has joined or left a channel, and schedules the messages that are held for it.
     fn handle_members(&mut self, channel: String, members: Vec<ChatNode>) -> io::Result<()> {
-        let is_first_found = members.len() > 1 && !has_others(self.members.get(&channel));
-        if is_first_found && self.is_holding_for(&channel) {
+        if members.len() > 1 && !has_others(self.members.get(&channel)) {
             self.release_at = Some(self.clock.now().instant + SETTLING_TIME);
         }
 

@@ -167,9 +167,8 @@ impl Chat {
             text,
             attachments,
         } = &draft;
-        // A message must not overtake those that are about to be released.
-        if self.release_at.is_some() && self.is_holding_for(channel) {
-            return self.hold(draft, "the message waits behind earlier ones".into());
+        if self.release_at.is_some() {
+            return self.hold(draft, "the message waits while members are found".into());
         }
 
         let copies = self
