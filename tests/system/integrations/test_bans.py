@@ -141,9 +141,9 @@ def test_ban_is_refused_while_an_owner_has_no_hostmask(testbed, server, kind):
         assert "Add dora=NICK!USER@HOST" in testbed.log("bot")
 
 
-@pytest.mark.parametrize("mask", ["*!*@\x0304tea\x03.example", "*!*@192.0.2.*/24"])
 @pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])
-def test_unusable_mask_of_an_owner_stops_bans_and_nothing_else(testbed, server, kind, mask):
+def test_unusable_mask_of_an_owner_stops_bans_but_not_the_session(testbed, server, kind):
+    mask = "*!*@192.0.2.*/24"
     dora = f"name dora\n  password x\n  capability owner\n  hostmask {mask}"
     options = {
         "eggdrop": {"more": f"adduser dora {mask}; chattr dora +n"},
@@ -154,7 +154,7 @@ def test_unusable_mask_of_an_owner_stops_bans_and_nothing_else(testbed, server, 
     voters.ban("*!*@spam.example")
     server.ann.expect(contains="does not set the ban of *!*@spam.example", target="ann")
     assert not server.ann.bans()
-    assert mask.replace("\x03", "\\u{3}") in testbed.log("bot")
+    assert mask in testbed.log("bot")
     server.ann.ask("bot", "karma tea", "has karma 0")
 
 
@@ -165,8 +165,8 @@ def test_eggdrop_without_strict_host_bans_neither_its_owner_nor_itself(testbed, 
     )
     voters = Voters(testbed)
     start_as_operator(server, "eggdrop", more=settings)
-    for mask in "*!~ann@127.0.0.1", "*!~bot@127.0.0.1":
+    for mask, reason in [("*!~ann@127.0.0.1", "owner"), ("*!~bot@127.0.0.1", "matches this bot")]:
         voters.ban(mask)
-        server.ann.expect(contains=f"does not set the ban of {mask}", target="ann")
+        assert reason in server.ann.expect(contains=f"does not set the ban of {mask}: it").text
     voters.ban("*!*@spam.example")
     until(lambda: server.ann.bans() == {"*!*@spam.example"})

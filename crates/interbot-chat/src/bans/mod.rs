@@ -204,7 +204,7 @@ impl fmt::Display for Objection {
             Self::OtherNetwork => "it is for another network",
             Self::MatchesOwner => "it can match a mask of this bot's owner",
             Self::MatchesBot => "it matches this bot",
-            Self::Unverifiable => "the bot's settings lack a host, IP address, account or real name of an owner or itself to check it against",
+            Self::Unverifiable => "the bot's settings lack a usable host, IP address, account or real name of an owner or itself to check it against",
             Self::Exempt => "an owner has removed it here",
         })
     }
@@ -236,32 +236,32 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
         (Some(true), _) => Some(Objection::MatchesOwner),
         (_, Some(true)) => Some(Objection::MatchesBot),
         (None, _) | (_, None) => Some(Objection::Unverifiable),
+        // Such a mask could describe any user.
+        _ if unusable_masks(config).next().is_some() => Some(Objection::Unverifiable),
         (Some(false), Some(false)) => {
             can_match_hidden_address(mask, &owners, config).then_some(Objection::Unverifiable)
         }
     }
 }
 
-/// Returns the masks of each owner. An unusable one could describe any user, so it counts as a
-/// further owner of whom nothing is known.
+/// Returns the usable masks of each owner.
 fn owner_masks(config: &Config) -> Vec<Vec<Mask>> {
     let usable = |texts: &Vec<String>| texts.iter().flat_map(|text| owner_mask(text)).collect();
-    let mut owners: Vec<_> = config.owners.iter().map(usable).collect();
-    if unusable_masks(config).next().is_some() {
-        owners.push(Vec::new());
-    }
-    owners
+    config.owners.iter().map(usable).collect()
 }
 
-/// Returns the owners' masks that no ban can be compared with.
-pub(crate) fn unusable_masks(config: &Config) -> impl Iterator<Item = &String> {
+/// Returns the owners' masks that no ban can be compared with, each with the reason.
+pub(crate) fn unusable_masks(config: &Config) -> impl Iterator<Item = (&String, String)> {
     let texts = config.owners.iter().flatten();
-    texts.filter(|text| owner_mask(text).is_none())
+    texts.filter_map(|text| Some((text, owner_mask(text).err()?)))
 }
 
-fn owner_mask(text: &str) -> Option<Mask> {
-    let mask: Mask = text.parse().ok()?;
-    (mask.kind() != MaskKind::Unknown).then_some(mask)
+fn owner_mask(text: &str) -> Result<Mask, String> {
+    // Some networks allow colour codes in a host, which its user cannot always avoid.
+    match text.replace(char::is_control, "*").parse::<Mask>() {
+        Ok(mask) if mask.kind() == MaskKind::Unknown => Err(Objection::UnknownExtban.to_string()),
+        result => result.map_err(|error| error.to_string()),
+    }
 }
 
 /// Returns a mask for one of the bot's own attributes. A real name can contain spaces and commas,
@@ -420,14 +420,15 @@ mod tests {
     }
 
     #[test]
-    fn colour_in_the_bots_host_prevents_only_the_bans_that_can_match_it() {
-        let mut config = config_with_owners(&[]);
+    fn colour_in_a_host_prevents_only_the_bans_that_can_match_it() {
+        let mut config = config_with_owners(&["*!*@\x02ann\x02.example"]);
         config.hostmask = Some("teabot!~tea@\x0304tea\x03.example".into());
         check(
             &config,
             &[
                 ("*!*@spam.example", None),
-                ("*!*@*tea?.example", Some(Objection::MatchesBot)),
+                ("*!*@?ann?.example", Some(Objection::MatchesOwner)),
+                ("*!*@?04tea?.example", Some(Objection::MatchesBot)),
                 ("*!*@81.0.0.0/8", Some(Objection::Unverifiable)),
             ],
         );

@@ -44,11 +44,11 @@ impl State {
     /// Names each unusable mask of an owner, unless the `previous` settings had it too.
     pub(super) fn log_unusable_masks(&mut self, previous: &[Vec<String>]) {
         let config = self.config.clone();
-        for mask in bans::unusable_masks(&config) {
+        for (mask, reason) in bans::unusable_masks(&config) {
             if previous.iter().all(|masks| !masks.contains(mask)) {
                 let text = format!(
-                    "no shared ban is set while an owner has the unusable mask {mask:?}; write it \
-                     as nick!user@host, with * in place of colour codes"
+                    "an owner's mask {mask:?} is unusable: {reason}; until it is corrected, this \
+                     bot sets no shared ban, and removes those that it has set"
                 );
                 self.emit(message::Event::Log { text });
             }

@@ -282,7 +282,7 @@ fn unusable_mask_of_an_owner_is_logged_once_and_prevents_all_bans() {
         endorse(&sim, &bots[1..], &["*!*@spam.example"]).await;
 
         let too_long = "a".repeat(200);
-        for mask in ["*!*@\x034tea", "*!*@192.0.2.*/24", "a!@", "$z", &too_long] {
+        for mask in ["a,b", "*!*@192.0.2.*/24", "a!@", "$z", &too_long] {
             let masks = vec!["ann!*@home.example".into(), mask.into()];
             bots[0].reconfigure(|config| config.owners = vec![masks]);
             bots[0].reconfigure(|config| config.karma = !config.karma);
