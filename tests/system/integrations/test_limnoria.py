@@ -113,34 +113,23 @@ def test_import_keeps_channels_dates_locks_and_aliases(testbed, server):
     assert (fact.key, fact.text, fact.locked) == ("faq", "read the book", True)
 
 
-def unload_after_import(ann, channels):
-    """Follows the steps of the page, and returns the replies to the import."""
-    since = len(ann.lines)
-    ann.say("lim", f"interbot import {' '.join(channels)}")
-    ann.expect(since, f"{channels[-1]}: ")
-    for step in "config plugins.Interbot.factoids True", "config plugins.Interbot.karma True":
-        ann.ask("lim", step, "succeeded")
-    for step in "unload Factoids", "unload Karma":
-        ann.ask("lim", step, "succeeded")
-    return " ".join(line.text for line in ann.find(since, nick="lim"))
-
-
-# Settings below `databases.plugins`, the channels that then share the data of #tea, and the reply.
+CHANNELS = ["#tea", "#milk", "#rust"]
+# The settings below `databases.plugins`, the channels to import, and a part of the replies.
 DATABASES = {
-    "one": ({"channelSpecific": False}, ["#milk", "#rust"], "common to all channels"),
-    "one for all but #rust": (
+    "one": ({"channelSpecific": False}, CHANNELS, "common to all channels"),
+    "own for #rust, which is not imported": (
         {"channelSpecific": False, "channelSpecific.#rust": True},
-        ["#milk"],
+        ["#tea"],
         "separateChannels is now #rust.",
     ),
     "own for #tea": (
         {"channelSpecific": False, "channelSpecific.#tea": True},
-        [],
+        ["#tea"],
         "separateChannels is now #tea.",
     ),
     "linked pair": (
         {"channelSpecific.#milk": False, "channelSpecific.link.#milk": "#tea"},
-        ["#milk"],
+        CHANNELS,
         "Limnoria links it with #milk",
     ),
 }
@@ -148,25 +137,35 @@ DATABASES = {
 
 @pytest.mark.parametrize("databases", DATABASES)
 def test_each_channel_sees_after_the_import_what_it_saw_before(server, databases):
-    settings, sharing, remark = DATABASES[databases]
+    settings, imported, remark = DATABASES[databases]
     more = {f"databases.plugins.{name}": value for name, value in settings.items()}
     more["abuse.flood.command"] = False
-    ann, channels = server.ann, ["#tea", "#milk", "#rust"]
+    options = {"channel": " ".join(CHANNELS), "more": more, "shared_data": False}
+    ann = server.ann
     ann.run("JOIN #milk,#rust")
-    plugins = ["Factoids", "Karma"]
-    server.limnoria(
-        "lim", channel=" ".join(channels), plugins=plugins, more=more, shared_data=False
-    )
+    server.limnoria("lim", plugins=["Factoids", "Karma"], **options)
     server.await_bots("lim")
+
+    def shows(channel, command, text):
+        return text in ann.expect(ann.say(channel, command), nick="lim", target=channel).text
+
+    def view():
+        questions = [("!whatis tea", "hot"), ("!whatis crab", "red"), ("!karma bob", " 1")]
+        return {channel: [shows(channel, *it) for it in questions] for channel in CHANNELS}
+
     ann.say("#tea", "bob++")
     ann.ask("lim", "learn #tea tea is hot", "succeeded")
+    if "#rust" in imported:
+        ann.ask("lim", "learn #rust crab is red", "succeeded")
+    before = view()
+    assert any(before["#tea"])
 
-    assert remark in unload_after_import(ann, ["#tea", "#milk"] if sharing else ["#tea"])
-    for channel in channels:
-        fact = ann.expect(ann.say(channel, "!whatis tea"), nick="lim", target=channel).text
-        karma = ann.expect(ann.say(channel, "!karma bob"), nick="lim", target=channel).text
-        shares = channel in ["#tea", *sharing]
-        assert ("hot" in fact, "karma 1" in karma) == (shares, shares), channel
+    ann.expect(ann.say("lim", f"interbot import {' '.join(imported)}"), f"{imported[-1]}: ")
+    ann.expect(contains=remark)
+    for name in "Factoids", "Karma":
+        ann.ask("lim", f"config plugins.Interbot.{name.lower()} True", "succeeded")
+        ann.ask("lim", f"unload {name}", "succeeded")
+    assert view() == before
 
 
 def test_imported_alias_keeps_its_text_if_the_community_has_its_target(testbed, server):

@@ -4,6 +4,7 @@ import contextlib
 import re
 import sqlite3
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from supybot import conf, ircutils, utils, world
@@ -15,37 +16,47 @@ from .session import call_on_main_thread
 
 BATCH_SIZE = 100
 READY_TIMEOUT = 30
-# A channel without settings of its own. Those that use its databases have the common data.
+# No setting names this channel. If another has the same databases, so do all channels by default.
 ANY_CHANNEL = "#interbot-any-channel"
 
 
 def copy(plugin, irc, channels):
     """Imports the data of `channels`, and replies with the outcome. It blocks."""
     known = _known_channels() | set(map(ircutils.toLower, channels))
-    separate = [channel for channel in channels if not _is_common(channel)]
-    if len(separate) < len(channels):
-        # Every channel that is not separate would show the common data.
-        separate += sorted(channel for channel in known if not _is_common(channel))
-
+    # The outcome for each pair of a source and a destination.
+    outcomes = {}
     for channel in channels:
-        is_common = _is_common(channel) and not _is_listed(channel)
-        text = f"{channel}: {_import(plugin, channel, scope=None if is_common else channel)}."
-        linked = [it for it in known if _directory(it) == _directory(channel)]
-        if is_common:
-            text += " This data is common to all channels that are not in separateChannels."
-        elif others := sorted(it for it in linked if not ircutils.strEqual(it, channel)):
-            text += f" Limnoria links it with {' '.join(others)}, but its copy is separate."
-        irc.reply(text)
+        is_separate = _is_listed(channel) or not _has_common_databases(channel)
+        scope = channel if is_separate else None
+        route = _directory(channel), scope
+        if route not in outcomes:
+            outcomes[route] = _import(plugin, channel, scope)
+        irc.reply(f"{channel}: {outcomes[route]}.{_remark(channel, scope, known)}")
 
-    if separate:
-        call_on_main_thread(lambda: _separate(irc, separate))
+    # Common data would also appear in the channels that the owner has not named.
+    affected = sorted(known) if any(map(_has_common_databases, channels)) else channels
+    if separate := [channel for channel in affected if not _has_common_databases(channel)]:
+        call_on_main_thread(_separate, irc, separate)
+
+
+def _remark(channel, scope, known):
+    """Returns a sentence about the other channels that have the databases of `channel`, if any."""
+    if not scope:
+        return " Its data is common to all channels that are not in separateChannels."
+
+    others = known - {ircutils.toLower(channel)}
+    linked = sorted(other for other in others if _directory(other) == _directory(channel))
+    if not linked:
+        return ""
+    return f" Limnoria links it with {' '.join(linked)}, but an import gives each its own copy."
 
 
 def _import(plugin, channel, scope):
     """Copies the databases of `channel` to `scope`, and describes the outcome."""
     bot, outcomes = plugin.program.bot, []
+    read_factoids = partial(_factoids, bot, scope)
     kinds = [
-        ("factoids", "Factoids.db", _factoids, bot.api.chat_import_facts, "facts"),
+        ("factoids", "Factoids.db", read_factoids, bot.api.chat_import_facts, "facts"),
         ("karma", "Karma.sqlite3.db", _scores, bot.api.chat_import_karma, "scores"),
     ]
     for kind, file, read, write, parameter in kinds:
@@ -54,7 +65,7 @@ def _import(plugin, channel, scope):
         try:
             bot.ready(READY_TIMEOUT)
             with contextlib.closing(_open(path)) as database:
-                items = read(database, bot, scope)
+                items = read(database)
             reports = [
                 write(channel=scope, **{parameter: items[start : start + BATCH_SIZE]})
                 for start in range(0, len(items), BATCH_SIZE)
@@ -73,7 +84,7 @@ def _known_channels():
     return set(map(ircutils.toLower, channels))
 
 
-def _is_common(channel):
+def _has_common_databases(channel):
     return _directory(channel) == _directory(ANY_CHANNEL)
 
 
@@ -95,7 +106,7 @@ def _open(path):
     return database
 
 
-def _factoids(database, bot, scope):
+def _factoids(bot, scope, database):
     """Joins the texts of a key as Limnoria shows them. Keys with the same texts become aliases."""
     database.row_factory = sqlite3.Row
     query = """
@@ -135,7 +146,7 @@ def _is_new(bot, scope, fact):
     return bot.api.chat_import_facts(facts=[fact], channel=scope, options=options).written > 0
 
 
-def _scores(database, bot, scope):
+def _scores(database):
     query = """
         SELECT CAST(name AS TEXT), CAST(added - subtracted AS INTEGER) FROM karma
         WHERE name NOT NULL AND added != subtracted"""
@@ -164,4 +175,7 @@ def _separate(irc, channels):
     for channel in channels:
         if not _is_listed(channel):
             setting.setValue([*setting(), channel])
-    irc.reply(f"separateChannels is now {setting}. Set that at the other bots in them too.")
+    irc.reply(
+        f"separateChannels is now {setting}. Set that at the other bots there too, "
+        "and then import again at any whose data was common."
+    )
