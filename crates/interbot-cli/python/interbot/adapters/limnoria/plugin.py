@@ -264,9 +264,12 @@ def _lacks_voice(msg):
 
     irc = msg.tagged("receivedBy")
     # A private command changes the common factoids, which any channel may show.
-    names = [msg.channel] if msg.channel else list(irc.state.channels) or [None]
+    names = [msg.channel] if msg.channel else list(irc.state.channels)
+    if not names:
+        return conf.get(setting, network=irc.network)
+
     for name in names:
-        channel = irc.state.channels.get(name or "")
+        channel = irc.state.channels.get(name)
         has_voice = channel and channel.isVoicePlus(msg.nick)
         if conf.get(setting, channel=name, network=irc.network) and not has_voice:
             return True
