@@ -69,11 +69,10 @@ class User:
         self._socket.sendall((line if isinstance(line, bytes) else line.encode()) + b"\r\n")
 
     def run(self, line):
-        """Sends a command, and waits until the server has handled it. Returns its replies."""
+        """Sends a command, and waits until the server has handled it."""
         since = len(self.lines)
         self.send(f"{line}\r\nPING done")
         self.expect(since, command="PONG")
-        return self.lines[since:]
 
     def quit(self):
         self.send("QUIT")
@@ -314,6 +313,7 @@ class IrcServer:
         own = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
         if has_interbot:
             own.append("interbot")
+        core = textwrap.indent(core, 12 * " ").lstrip()
         settings = f"""
             [core]
             nick = {name}

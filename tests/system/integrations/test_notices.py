@@ -86,10 +86,9 @@ def start_beside_a_voter(server, kind, **options):
     return propose
 
 
-def rename(user, nick):
-    since = len(user.lines)
-    user.send(f"NICK {nick}")
-    user.expect(since, command="NICK", target=nick)
+def await_bot(witness):
+    """Waits until the bot is connected, and has handled the earlier lines."""
+    witness.ask("bot", "interbot members", "voter")
 
 
 # The settings with which each bot has Ann as its owner, and reconnects soon.
@@ -99,12 +98,12 @@ BOTS = {
     "sopel with account": ("sopel", {"core": "owner_account = annie"}),
     "eggdrop": ("eggdrop", {"more": "set server-cycle-wait 3"}),
 }
-# The commands of a server's operator after which the bot is no longer in the channel.
+# An operator's command that removes the bot from the channel, and what the channel then sees.
 ABSENCES = {
-    "kick": f"SAKICK {CHANNEL} bot",
-    "own part": f"SAPART bot {CHANNEL}",
-    "reconnection": "KILL bot :bye",
-    "bouncer's reconnection": "KILL bot :bye",
+    "kick": (f"SAKICK {CHANNEL} bot", "KICK"),
+    "own part": (f"SAPART bot {CHANNEL}", "PART"),
+    "reconnection": ("KILL bot :bye", "QUIT"),
+    "bouncer's reconnection": ("KILL bot :bye", "QUIT"),
 }
 # The reply to a bot's `WHO ann` names one of her channels, which should not be the bot's.
 ANNS_CHANNELS = [*(f"#a{it}" for it in range(6)), CHANNEL, *(f"#b{it}" for it in range(6))]
@@ -131,6 +130,7 @@ def test_stranger_with_the_owners_nickname_is_no_owner(testbed, bot, way):
             for channel in ANNS_CHANNELS:
                 link.sendall(f":00A FJOIN {channel} {int(time.time())} + :,00AAAAAAA\n".encode())
             oper.expect(nick="ann", command="JOIN")
+            await_bot(oper)
             propose("assam")
             assert any("assam" in line for line in lines)
         oper.expect(contains="services.example.org", nick="ann", command="QUIT")
@@ -138,22 +138,38 @@ def test_stranger_with_the_owners_nickname_is_no_owner(testbed, bot, way):
         ann = server.user("ann", channel=None)
         server.log_in(ann, "annie")
         ann.run(f"JOIN {','.join(ANNS_CHANNELS)}")
+        await_bot(oper)
         propose("assam")
         ann.expect(contains="assam", command="NOTICE")
         if way in ABSENCES:
             oper.run(f"MODE {CHANNEL} +i")
-            oper.run(ABSENCES[way])
+            command, effect = ABSENCES[way]
+            since = len(oper.lines)
+            oper.run(command)
+            oper.expect(since, command=effect)
         else:
             ann.run(f"PART {CHANNEL}")
         ann.quit()
 
     stranger = server.user("ann", host="127.0.0.2", channel=None)
+    await_bot(oper)
     check_is_no_owner(stranger, propose, "ceylon")
 
     oper.run(f"SAJOIN ann {CHANNEL}")
     if way in ABSENCES:
         oper.run(f"SAJOIN bot {CHANNEL}")
+        oper.expect(nick="bot", command="JOIN")
+    await_bot(oper)
     check_is_no_owner(stranger, propose, "sencha")
+
+    # The real owner returns, and gets notices again.
+    stranger.quit()
+    ann = server.user("ann", channel=None)
+    server.log_in(ann, "annie")
+    oper.run(f"SAJOIN ann {CHANNEL}")
+    await_bot(oper)
+    testbed.connect("bot").vote(2, "yes")
+    ann.expect(contains="assam", command="NOTICE")
 
 
 def with_password(server, kind, options):
@@ -162,16 +178,17 @@ def with_password(server, kind, options):
     if kind == "limnoria":
         return {"more": {"networks.test.password": password}}
     if kind == "sopel":
-        login = f"server_auth_method = server\n            server_auth_password = {password}"
-        return {"core": f"{options.get('core', '')}\n            {login}"}
+        login = f"server_auth_method = server\nserver_auth_password = {password}"
+        return {"core": f"{options.get('core', '')}\n{login}"}
     return {"more": f"set servers 127.0.0.1:{server.port}:{password}"}
 
 
 def check_is_no_owner(user, propose, name):
     """Checks that a user can neither invite nor vote, and gets no notice of a proposal."""
-    user.ask("bot", "interbot invite", "only for this bot's owners")
+    # The proposal comes first, because a message would tell the bot the user's host.
     propose(name)
-    # This answer is queued behind the notices.
+    # These answers are queued behind the notices.
+    user.ask("bot", "interbot invite", "only for this bot's owners")
     user.ask("bot", "interbot vote 2 yes", "only for this bot's owners")
     assert not user.find(contains=name) and not user.find(contains="ibot1")
 
@@ -197,7 +214,7 @@ def test_owner_who_has_logged_out_is_no_owner(testbed, kind):
     check_is_no_owner(user, propose, "ceylon")
 
 
-def test_limnoria_notifies_nobody_in_a_new_channel_before_it_knows_the_hosts(server):
+def test_limnoria_notifies_no_stranger_in_a_channel_that_it_has_just_joined(server):
     # The moment is too short for a real notice, so a plugin makes one up.
     code = """
         def do366(self, irc, msg):
@@ -219,9 +236,11 @@ def test_limnoria_notifies_nobody_in_a_new_channel_before_it_knows_the_hosts(ser
     joe.run(f"MODE {CHANNEL} -i")
     stranger = server.user("ann", host="127.0.0.2")
     since = len(stranger.lines)
+    logged = len(server.testbed.log("bot"))
     server.user("ann_", user="ann", channel=None).say("bot", f"join {CHANNEL}")
     stranger.expect(since, nick="bot", command="JOIN")
     stranger.ask("bot", "interbot invite", "only for this bot's owners")
+    assert f"news of {CHANNEL}" in server.testbed.log("bot")[logged:]
     assert not stranger.find(contains="news")
 
 
@@ -229,7 +248,9 @@ def test_limnoria_notifies_nobody_in_a_new_channel_before_it_knows_the_hosts(ser
 def test_owner_who_changes_the_case_of_the_nickname_gets_notices(testbed, kind):
     server = InspIrcd(testbed)
     propose = start_beside_a_voter(server, kind)
-    rename(server.ann, "Ann")
+    server.ann.run("NICK Ann")
+    # A message from Ann would tell the bot her host again.
+    await_bot(server.user("joe"))
     propose("assam")
     server.ann.expect(contains="assam", command="NOTICE")
 
@@ -270,7 +291,7 @@ def test_sopel_keeps_its_notices_for_the_owners_account(testbed):
 
     # Sopel may have heard of the owner's other channel, but does not see what happens there.
     owner.send(f"PART {CHANNEL}")
-    rename(owner, "away")
+    owner.run("NICK away")
     successor = server.user("ann_", channel=None)
     propose("ceylon")
     time.sleep(QUIET_PERIOD)
