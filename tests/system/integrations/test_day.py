@@ -4,6 +4,7 @@ Whenever it is calm, each question must get exactly one answer. `DAY_SEEDS` list
 which selects the server and the events.
 """
 
+import contextlib
 import itertools
 import os
 import random
@@ -200,58 +201,68 @@ class Day:
 
     def _await_calm(self):
         """Waits until all bots answer their owner and nobody moves. Returns who is where."""
-        while True:
-            until(lambda: set(BOTS) <= set(self._who()) or time.sleep(1))
-            nicks = self._who()
+
+        def calm_places():
+            until(lambda: set(BOTS) <= set(self._who()))
             places = self._places()
             time.sleep(QUIET_PERIOD)
-            if nicks != self._who():
-                continue
-
             # A bot's answer follows the lines that it has queued after a join.
-            for bot in BOTS:
-                self._await_online_members(nicks[bot])
-            if places == self._places():
-                return places
+            return all(map(self._is_linked, BOTS)) and places == self._places() and places
 
-    def _await_online_members(self, nick):
-        until(lambda: "offline" not in self._ann.ask(nick, "!interbot members", "online"))
+        return until(calm_places, 3 * TIMEOUT)
+
+    def _is_linked(self, bot):
+        nick = self._who().get(bot, "nobody")
+        since = self._ann.say(nick, "!interbot members")
+        answers = wait_for(lambda: self._ann.find(since, "online", nick=nick), 2 * QUIET_PERIOD)
+        return answers and "offline" not in answers[0].text
 
     def check_answers(self):
         """Asks in each channel that has a bot. Returns the number of questions, and the misses."""
-        while True:
-            places = self._await_calm()
-            since = len(self._ann.lines)
-            questions = self._ask_all(places, since)
-            misses = [
-                f"{question} gets {answers} among {places[question.channel]}"
-                for question in questions
-                if not is_answered(question, questions, answers := self._answers(question, since))
-            ]
-            # A bot that has just rejoined by itself may miss a question, as the page says.
-            if not misses or places == self._places():
-                return len(questions), misses
+        before = self._await_calm()
+        since = len(self._ann.lines)
+        questions = self._ask_all(before, since)
+        after = self._places()
+
+        misses = []
+        for question in questions:
+            answers = self._answers(question, since)
+            count = sum(other.key == question.key for other in questions)
+            if len(answers) == count and sum(question.expected in it for it in answers) == 1:
+                continue
+
+            miss = f"{question} gets {answers} among {before[question.channel]}"
+            # A bot may rejoin or regain its nickname by itself, and miss a question meanwhile.
+            if before[question.channel] != after[question.channel] and len(answers) < count:
+                print(f"excused: {miss}, and then {after[question.channel]}")
+            else:
+                misses.append(miss)
+        return len(questions), misses
 
     def _ask_all(self, places, since):
-        turns = USERS * QUESTIONS_PER_USER
+        turns = dict.fromkeys(USERS, QUESTIONS_PER_USER)
         waves = [self._questions(channel, places[channel]) for channel in CHANNELS]
         asked = []
 
         for wave in zip(*waves, strict=True):
             for question in itertools.chain(*wave):
-                present = [user for user in turns if user in places[question.channel]]
-                user = present[len(asked) % len(present)] if present else None
-                if user:
-                    turns.remove(user)
-                self._users.get(user, self._ann).say(question.channel, question.text)
+                self._next_asker(turns, places[question.channel]).say(
+                    question.channel, question.text
+                )
                 asked.append(question)
-
-            deadline = time.monotonic() + TIMEOUT
-            while time.monotonic() < deadline and not self._have_answers(asked, since):
-                time.sleep(0.5)
+            wait_for(lambda: self._have_answers(asked, since), TIMEOUT)
 
         time.sleep(QUIET_PERIOD)
         return asked
+
+    def _next_asker(self, turns, present):
+        """Returns the present user who has the most turns left, or else the owner."""
+        candidates = [user for user in USERS if user in present and turns[user]]
+        if not candidates:
+            return self._ann
+        user = max(candidates, key=turns.get)
+        turns[user] -= 1
+        return self._users[user]
 
     def _questions(self, channel, nicks):
         """Returns two waves of questions. The second reads what the first has written."""
@@ -286,10 +297,10 @@ class Day:
         )
 
 
-def is_answered(question, questions, answers):
-    """Returns `True` if one of `answers` is for `question`, and each key's count is right."""
-    count = sum(other.key == question.key for other in questions)
-    return len(answers) == count and sum(question.expected in text for text in answers) == 1
+def wait_for(probe, timeout):
+    """Like `until`, but returns `None` after the timeout."""
+    with contextlib.suppress(AssertionError):
+        return until(probe, timeout)
 
 
 @pytest.mark.timeout(1200)
