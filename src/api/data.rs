@@ -373,6 +373,7 @@ api_types! {
     /// The result of a [`PutBatch`].
     #[derive(Default)]
     #[non_exhaustive]
+    #[must_use = "entries that could not be written are reported only in `rejected`"]
     pub struct BatchReport {
         /// The number of entries that were written.
         pub written: u64,

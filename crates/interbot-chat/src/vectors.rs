@@ -270,6 +270,8 @@ async fn write_samples(community: &Community) {
         bot: community.peer.clone(),
         ..community.ban_store()
     };
+    #[deny(unfulfilled_lint_expectations)]
+    #[expect(unused_must_use, reason = "discarding the report must cause a warning")]
     peer.share(vec![BanRequest::new("$a:Eve", "insults")])
         .await
         .unwrap();

@@ -66,6 +66,7 @@ impl<S: Stream + Unpin> WaitEach for S {}
 /// Dropping the last clone stops the bot, and blocks until its state is durable. Typed handles and
 /// subscriptions do not keep it running.
 #[derive(Clone, Debug)]
+#[must_use = "the bot stops when its last handle is dropped"]
 pub struct Bot(Arc<HostThread>);
 
 #[derive(Debug)]

@@ -191,9 +191,8 @@ impl Trial {
             }
             "put_batch" => {
                 let entry = api::BatchEntry::new("tea", Json::encode("hot").unwrap());
-                bot.request(api::PutBatch::new("facts", vec![entry]))
-                    .await
-                    .unwrap();
+                let batch = api::PutBatch::new("facts", vec![entry]);
+                assert_eq!(bot.request(batch).await.unwrap().written, 1);
                 Promise::Value(Some("hot".into()))
             }
             "delete" => {

@@ -82,7 +82,7 @@ fn entry_has_author_time_and_expiry_on_every_member() {
 fn scan_pages_end_at_item_or_byte_limit() {
     let mut hosts = Hosts::founder();
     let value = |key: usize| json(&format!("{key:060000}"));
-    hosts.ok(
+    let _ = hosts.ok(
         ANN,
         batch((0..20).map(|key| (format!("{key:02}"), value(key)))),
     );
@@ -151,7 +151,7 @@ fn batch_report_is_the_same_for_a_dry_run() {
         ),
     ] {
         let mut hosts = Hosts::founder();
-        hosts.ok(
+        let _ = hosts.ok(
             ANN,
             batch(["live", "deleted"].map(|key| (key.into(), json("old")))),
         );

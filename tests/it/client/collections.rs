@@ -122,6 +122,8 @@ fn work_per_record_of_a_whole_scan_does_not_grow_with_the_log() {
         let run = async |sim: Sim| {
             let [ann] = sim.fixed_community(["ann"]).await;
             let entries = (0..records).map(|number| (number.to_string(), number));
+            #[deny(unfulfilled_lint_expectations)]
+            #[expect(unused_must_use, reason = "discarding the report must cause a warning")]
             ann.map("quotes").put_many(entries).await.expect("written");
             let (mut cursor, mut count) = (None, 0);
             for _ in 0..records / 2 {

@@ -131,6 +131,7 @@ json_types! {
     /// The result of sharing a ban list.
     #[derive(Default)]
     #[non_exhaustive]
+    #[must_use = "bans that could not be shared are reported only in `rejected`"]
     pub struct ShareReport {
         /// The number of endorsements that were added or changed.
         pub written: u64,

@@ -29,6 +29,7 @@ json_types! {
     /// The result of an import.
     #[derive(Default)]
     #[non_exhaustive]
+    #[must_use = "items that could not be imported are reported only in `rejected`"]
     pub struct ImportReport {
         /// The number of items that were written.
         pub written: u64,

@@ -203,6 +203,8 @@ fn visitor_cannot_erase_or_fill_the_collection_and_is_reverted() {
         let collection: Vec<_> = (10..25)
             .map(|number| Fact::new(format!("old {number}"), "text", "ann"))
             .collect();
+        #[deny(unfulfilled_lint_expectations)]
+        #[expect(unused_must_use, reason = "discarding the report must cause a warning")]
         facts
             .import(collection.clone(), ImportOptions::default())
             .await
@@ -254,7 +256,7 @@ fn revert_spares_imported_facts_and_sees_through_two_nicknames() {
     Sim::run(1, async |sim| {
         let [bot] = community(&sim, ["teabot"]).await;
         let imported = ["tea", "milk"].map(|key| Fact::new(key, "good", "ann"));
-        Facts::new(&bot.bot)
+        let _ = Facts::new(&bot.bot)
             .import(imported.into(), ImportOptions::default())
             .await
             .unwrap();

@@ -37,6 +37,8 @@ fn threads_share_values_and_commands_and_dropping_releases_the_directory() {
     assert_eq!(changes.next().unwrap().unwrap().entry.unwrap().value, 7);
     drop(bob);
     assert!(changes.next().is_none());
+    #[deny(unfulfilled_lint_expectations)]
+    #[expect(unused_must_use, reason = "discarding the handle must cause a warning")]
     dirs.bot("bob").start_blocking().unwrap();
 }
 

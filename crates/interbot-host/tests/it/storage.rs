@@ -152,7 +152,8 @@ async fn unreadable_history_is_skipped_at_a_change_of_members() {
     let ann = dirs.create("ann").await;
     for version in 0..3 {
         let values = (0..300).map(|key| (key.to_string(), format!("{version:500}")));
-        ann.map("facts").put_many(values).await.unwrap();
+        let report = ann.map("facts").put_many(values).await.unwrap();
+        assert_eq!(report.rejected, []);
     }
     ann.stop().await.unwrap();
     let pages = read_tree(&dirs.path("ann/state/history"));
@@ -232,7 +233,7 @@ async fn values_damaged_while_the_bot_runs_are_reported_and_fetched_again() {
     let values: Vec<_> = (0..100)
         .map(|number| (number.to_string(), long_value(number)))
         .collect();
-    ann.map("facts").put_many(values.clone()).await.unwrap();
+    let _ = ann.map("facts").put_many(values.clone()).await.unwrap();
     for (key, value) in &values {
         assert_replicated(&bob, key, value).await;
     }

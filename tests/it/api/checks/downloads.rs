@@ -57,7 +57,8 @@ fn bot_that_does_not_become_ready_keeps_early_posts_for_three_minutes() {
     for namespace in ["a", "b", "c"] {
         let entries =
             (0..500).map(|key| api::BatchEntry::new(key.to_string(), value_of_len(1_000)));
-        hosts.ok(ANN, api::PutBatch::new(namespace, entries.collect()));
+        let report = hosts.ok(ANN, api::PutBatch::new(namespace, entries.collect()));
+        assert_eq!(report.rejected, []);
     }
     link_bob(&mut hosts, 8_000);
     hosts.ok(ANN, publish("news", Json::NULL));

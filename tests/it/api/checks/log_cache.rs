@@ -7,7 +7,8 @@ const RECORDS: u32 = 200;
 /// Writes `count` entries, whose keys are numbers after `prefix`.
 fn write(hosts: &mut Hosts, namespace: &str, prefix: &str, count: u32) {
     let entries = (0..count).map(|n| api::BatchEntry::new(format!("{prefix}{n}"), Json::NULL));
-    hosts.ok(ANN, api::PutBatch::new(namespace, entries.collect()));
+    let report = hosts.ok(ANN, api::PutBatch::new(namespace, entries.collect()));
+    assert_eq!(report.rejected, []);
 }
 
 /// Fills a log, and reads two pages of one record each. Returns the request for the second page.
