@@ -32,6 +32,9 @@ impl Bot {
     /// logged. In both cases this bot stands by again after a pause. If the task succeeds, `hold`
     /// returns its result, and a standby takes over.
     ///
+    /// To see the error, install a `tracing` subscriber. Logging also needs the feature `tracing`,
+    /// which `interbot-host` enables by default.
+    ///
     /// The pause starts at two seconds and doubles with each run, up to ten minutes. Every ten
     /// minutes undo one doubling, so one call starts its task at most 155 times a day.
     ///

@@ -54,7 +54,7 @@
 //! | --- | --- |
 //! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`], [`control`], [`transfer`] and [`transport`]. |
 //! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
-//! | `tracing` | Logs links, warnings and dropped messages through the `tracing` crate. |
+//! | `tracing` (default) | Logs links, warnings and dropped messages through the `tracing` crate. Install a subscriber to see them. |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
 
