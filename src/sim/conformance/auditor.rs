@@ -191,8 +191,8 @@ impl Observations {
             // node that its state was restored, although the node never wrote them.
             (None, Some(_)) if is_snapshot && is_mark(key) => false,
             // A blob is a large value that the node loads on demand. At a start it needs only the
-            // key, so a host may pass a placeholder for the value.
-            (Some(_), Some(_)) if key.starts_with(BLOB_PREFIX.as_bytes()) => false,
+            // key, so a host may pass a placeholder for the value. An empty one means a deletion.
+            (Some(_), Some(value)) if key.starts_with(BLOB_PREFIX.as_bytes()) => value.is_empty(),
             (expected, found) => expected != found,
         };
         let Some(key) = expected.keys().chain(found.keys()).find(differs) else {
@@ -203,6 +203,7 @@ impl Observations {
         // confirmed write had not reached the storage. Any other slot is new or was left by an
         // orderly stop, so the host has stored or loaded its items wrongly.
         let state = match (expected.contains_key(key), found.contains_key(key)) {
+            (true, true) if found[key].is_empty() => "empty, which means deleted,",
             (true, true) => "outdated",
             (true, false) => "missing",
             (false, _) => "present although it was deleted or never written",

@@ -36,6 +36,7 @@ pub(super) enum Mistake {
     LoadsFromDiskOnly,
     IgnoresLoads,
     IgnoresDeletions,
+    UsesEmptyPlaceholders,
     DropsResponses,
 }
 
@@ -80,10 +81,13 @@ impl HostUnderTest for MemoryHost {
             .entry(slot)
             .or_insert(new)
             .clone();
-        let items = disk
-            .items
-            .into_iter()
-            .map(|(key, value)| StorageItem { key, value });
+        let empties_blobs = self.makes(Mistake::UsesEmptyPlaceholders);
+        let items = disk.items.into_iter().map(|(key, mut value)| {
+            if empties_blobs && key.starts_with(StorageItem::BLOB_PREFIX.as_bytes()) {
+                value.clear();
+            }
+            StorageItem { key, value }
+        });
         let seed = if self.makes(Mistake::ReusesSeed) {
             disk.key_seed
         } else {

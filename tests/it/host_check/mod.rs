@@ -33,6 +33,7 @@ fn each_planted_mistake_is_identified() {
         (Mistake::LoadsFromDiskOnly, WrongLoad),
         (Mistake::IgnoresLoads, WrongLoad),
         (Mistake::IgnoresDeletions, WrongStoredState),
+        (Mistake::UsesEmptyPlaceholders, WrongStoredState),
         (Mistake::DropsResponses, StepFailed),
     ];
     let wrong: Vec<_> = cases
