@@ -32,6 +32,9 @@ pub enum FaultPoint {
     /// The crash happens when the node next requests a write. That write does not reach the disk.
     BeforePersist,
     /// The crash happens when the next write has become durable, but before the node is notified.
+    ///
+    /// A write is one storage item, and a request can need several. One that changes or deletes a
+    /// value first writes the old value to the history, so this crash can still lose the request.
     AfterPersist,
     /// The crash happens during the next write, leaving a truncated value on disk.
     TornWrite,

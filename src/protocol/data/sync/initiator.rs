@@ -56,7 +56,8 @@ pub enum SyncOutcome {
     /// The session was abandoned because the responder contradicted itself or a limit was reached.
     ///
     /// Keep the link, and try again after a pause. If that repeats, check that each payload in both
-    /// stores belongs to the version that is in the tree.
+    /// stores belongs to the version that is in the tree, and that [`SyncStore::decode_entry`]
+    /// consumes one payload and returns exactly the sender's tree entry.
     Aborted,
 }
 
