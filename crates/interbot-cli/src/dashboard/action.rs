@@ -8,8 +8,8 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Table, escape, escape_json, is_unsafe, label, now, time, views};
-use crate::verbs::{Kind, apply_rules, parse_cutoff};
+use crate::output::{Table, escape, escape_json, is_unsafe, label, time, views};
+use crate::verbs::{apply_rules, parse_cutoff, stored_entry};
 
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;
@@ -280,24 +280,6 @@ impl Action {
             Self::Invite { role } => invite(client, role).await?,
         })
     }
-}
-
-/// Returns the key and value to write. As in an import, the chat layer normalises the entries of its
-/// own namespaces, and refuses those that its commands would not find.
-fn stored_entry(
-    namespace: &str,
-    kind: MergeKind,
-    key: &str,
-    value: &Json,
-) -> Result<(String, Json)> {
-    if let Some(expected) = interbot_chat::import::kind(namespace).and_then(Kind::of)
-        && Kind::of(kind) != Some(expected)
-    {
-        return Err(invalid(format_args!(
-            "the chat commands read only the kind {expected} of `{namespace}`"
-        )));
-    }
-    interbot_chat::import::entry(namespace, key, value, now())
 }
 
 /// Returns a warning if writing `key` would replace a value.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::ValueArg;
 use super::collections::{LogArgs, SetVerb};
 use crate::error::{Result, invalid};
-use crate::output::{escape_lines, millis, value_text, views};
+use crate::output::{escape_lines, millis, now, value_text, views};
 use crate::session::Session;
 use crate::transfer::{ExportArgs, ImportArgs, ImportFactsArgs};
 
@@ -357,6 +357,24 @@ async fn put(
         .with_kind(target.kind.into())
         .with_ttl_ms(ttl.map(millis));
     session.perform(request).await
+}
+
+/// Returns the key and value to write. As in an import, the chat layer normalises the entries of its
+/// own namespaces, and refuses those that its commands would not find.
+pub(crate) fn stored_entry(
+    namespace: &str,
+    kind: MergeKind,
+    key: &str,
+    value: &Json,
+) -> Result<(String, Json)> {
+    if let Some(expected) = interbot_chat::import::kind(namespace).and_then(Kind::of)
+        && Kind::of(kind) != Some(expected)
+    {
+        return Err(invalid(format_args!(
+            "the chat commands read only the kind {expected} of `{namespace}`"
+        )));
+    }
+    interbot_chat::import::entry(namespace, key, value, now())
 }
 
 async fn delete(session: &Session, target: WriteArgs) -> Result<()> {

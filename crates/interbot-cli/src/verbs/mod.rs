@@ -15,6 +15,8 @@ use std::path::Path;
 use clap::Args;
 use interbot::api::Json;
 
+#[cfg(feature = "dashboard")]
+pub(crate) use self::data::stored_entry;
 pub(crate) use self::data::{DataVerb, Kind};
 #[cfg(feature = "dashboard")]
 pub(crate) use self::membership::parse_cutoff;
