@@ -76,18 +76,36 @@ pub(crate) enum TypedScope {
 impl Command {
     /// Returns `true` if only one bot may execute the command.
     pub(crate) fn has_effect(&self) -> bool {
-        matches!(
-            self,
+        use CommunityCommand::*;
+
+        match self {
             Self::Learn { .. }
-                | Self::Alias { .. }
-                | Self::Forget(_)
-                | Self::Undo { .. }
-                | Self::Lock(_)
-                | Self::Unlock(_)
-                | Self::Revert(_)
-                | Self::AddKarma { .. }
-                | Self::Call { .. }
-        )
+            | Self::Alias { .. }
+            | Self::Forget(_)
+            | Self::Undo { .. }
+            | Self::Lock(_)
+            | Self::Unlock(_)
+            | Self::Revert(_)
+            | Self::AddKarma { .. }
+            | Self::Call { .. } => true,
+
+            // These only read.
+            Self::Help(_)
+            | Self::What(_)
+            | Self::History(_)
+            | Self::Search(_)
+            | Self::Karma(_)
+            | Self::Bans(_)
+            | Self::Why(_)
+            | Self::Offers
+            | Self::Community(Status | Health | Members | Proposals | Rules | Invitations) => false,
+
+            // An owner's command acts in the name of one bot, so each of the owner's bots runs it.
+            Self::Ban { .. }
+            | Self::Unban { .. }
+            | Self::Community(Invite(_) | Revoke(_) | Vote(..) | Propose(..) | Withdraw(_))
+            | Self::Community(Connect { .. } | Join(_) | Resign | Leave) => false,
+        }
     }
 }
 
