@@ -30,8 +30,8 @@ pub(crate) enum CommunityCommand {
     Invitations,
     Revoke(String),
     Vote(String, Choice),
-    /// The words after `propose`. Their meaning depends on the state of the ledger.
-    Propose(String),
+    /// The meaning of the words after the verb depends on the state of the ledger.
+    Propose(Verb, String),
     Withdraw(String),
     Connect {
         member: String,
@@ -40,6 +40,15 @@ pub(crate) enum CommunityCommand {
     Join(String),
     Resign,
     Leave,
+}
+
+/// The word after `propose`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Verb {
+    Admit,
+    Promote,
+    Demote,
+    Remove,
 }
 
 impl CommunityCommand {
@@ -66,7 +75,7 @@ impl CommunityCommand {
             // The node's message repeats what was voted on, so that the owner can check that the
             // number meant the intended proposal (M-50).
             Self::Vote(proposal, choice) => bot.vote(proposal, choice).await?.message,
-            Self::Propose(words) => propose(bot, &words).await?,
+            Self::Propose(verb, words) => propose(bot, verb, &words).await?,
             Self::Withdraw(proposal) => bot.withdraw(proposal).await?.message,
             Self::Connect { member, address } => {
                 bot.connect(&member, &address).await?;
@@ -216,10 +225,9 @@ async fn proposals(bot: &Bot) -> Result<String, Error> {
     })
 }
 
-/// Parses and submits a verb, a bot, `NAME=VALUE` options and a reason.
-async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
-    let (verb, arguments) = text::split_word(words);
-    let (subject, mut rest) = text::split_word(arguments);
+/// Submits a proposal. `words` has a bot, `NAME=VALUE` options and a reason.
+async fn propose(bot: &Bot, verb: Verb, words: &str) -> Result<String, Error> {
+    let (subject, mut rest) = text::split_word(words);
 
     // The options end at the first word without `=`. What then remains in `rest` is the reason.
     let mut role = None;
@@ -228,12 +236,13 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     let mut cutoff_at = None;
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
         match (verb, option) {
-            ("admit" | "promote" | "demote", "role") => role = Some(parse_role(value)?),
-            ("admit", "name") => name = value.into(),
-            ("demote" | "remove", "cutoff") => {
+            (Verb::Admit | Verb::Promote | Verb::Demote, "role") => role = Some(parse_role(value)?),
+            (Verb::Admit, "name") => name = value.into(),
+            (Verb::Demote | Verb::Remove, "cutoff") => {
                 cutoff_at = Some(cutoff(value, bot.now().await?.wall)?)
             }
             _ => {
+                let verb = format!("{verb:?}").to_lowercase();
                 return Err(invalid(format!(
                     "`{option}={value}` is not an option of `propose {verb}`"
                 )));
@@ -246,17 +255,16 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     // `demote` check the direction against the member's present role. Without a `role`, the first
     // chooses the next higher one, and the second a learner.
     let change = match verb {
-        "admit" => ProposedChange::admit(
+        Verb::Admit => ProposedChange::admit(
             subject
                 .parse::<BotId>()
                 .map_err(|error| invalid(error).with_hint("give the bot's full id"))?,
             role,
             name,
         ),
-        "promote" => ProposedChange::promote(&bot.member(subject).await?, role)?,
-        "demote" => ProposedChange::demote(&bot.member(subject).await?, role, cutoff_at)?,
-        // The parser accepts no other verb than these and `remove`.
-        _ => ProposedChange::remove(subject, cutoff_at),
+        Verb::Promote => ProposedChange::promote(&bot.member(subject).await?, role)?,
+        Verb::Demote => ProposedChange::demote(&bot.member(subject).await?, role, cutoff_at)?,
+        Verb::Remove => ProposedChange::remove(subject, cutoff_at),
     };
     Ok(bot.propose(change, rest).await?.message)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use interbot::api::{Choice, Error, InvitedRole};
 
 use super::Spec;
-use super::community::CommunityCommand;
+use super::community::{CommunityCommand, Verb};
 use crate::bans::{Mask, Scope};
 use crate::facts::Key;
 use crate::invalid;
@@ -114,6 +114,7 @@ impl Command {
 pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let community = |command| Ok(Command::Community(command));
+    let propose = |verb| community(CommunityCommand::Propose(verb, split_word(text).1.into()));
 
     match (spec.name(), &words[..]) {
         ("help", _) => Ok(Command::Help(split_word(text).0.into())),
@@ -201,10 +202,11 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
             "no" => community(CommunityCommand::Vote((*number).into(), Choice::No)),
             _ => Err(spec.usage_error()),
         },
-        ("propose", ["admit" | "promote" | "demote" | "remove", _, ..]) => {
-            community(CommunityCommand::Propose(text.into()))
-        }
-        ("remove", [_, ..]) => community(CommunityCommand::Propose(format!("remove {text}"))),
+        ("propose", ["admit", _, ..]) => propose(Verb::Admit),
+        ("propose", ["promote", _, ..]) => propose(Verb::Promote),
+        ("propose", ["demote", _, ..]) => propose(Verb::Demote),
+        ("propose", ["remove", _, ..]) => propose(Verb::Remove),
+        ("remove", [_, ..]) => community(CommunityCommand::Propose(Verb::Remove, text.into())),
         ("withdraw", [number]) => community(CommunityCommand::Withdraw((*number).into())),
         ("connect", [member, address]) => community(CommunityCommand::Connect {
             member: (*member).into(),
