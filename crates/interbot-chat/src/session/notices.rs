@@ -1,5 +1,6 @@
 //! Notifies the owners of what happens in the community, at a rate that others cannot drive up.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use interbot::api::{Error, Event, JoinPhase, MemberStatus};
@@ -11,7 +12,7 @@ use crate::rate::{Limiter, Rate};
 use crate::text;
 
 /// Each topic has a rate limit of its own, so a flood of one does not hide another.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     JoinRequests,
     Proposals,
@@ -59,14 +60,21 @@ impl Topic {
 
 /// For each [`Topic`], its rate limit and the number of notices that await a summary.
 #[derive(Default)]
-pub(super) struct NoticeLimits([(Limiter, usize); 7]);
+pub(super) struct NoticeLimits(BTreeMap<Topic, (Limiter, usize)>);
+
+impl NoticeLimits {
+    fn of(&mut self, topic: Topic) -> &mut (Limiter, usize) {
+        self.0.entry(topic).or_default()
+    }
+}
 
 impl Chat {
     /// Notifies the owners or, beyond the topic's rate limit, counts the notice in a later summary.
     pub(super) fn notice(&self, now: Duration, topic: Topic, text: &str) {
         // Once a notice has been omitted, so are all others of its topic until the summary.
         let omitted = {
-            let (limiter, omitted) = &mut self.state().notices.0[topic as usize];
+            let mut state = self.state();
+            let (limiter, omitted) = state.notices.of(topic);
             if *omitted > 0 || !limiter.try_acquire(now, topic.rate()) {
                 *omitted += 1;
             }
@@ -80,7 +88,7 @@ impl Chat {
             let chat = self.clone();
             self.spawn(async move {
                 chat.bot().sleep(topic.rate().interval).await?;
-                let omitted = std::mem::take(&mut chat.state().notices.0[topic as usize].1);
+                let omitted = std::mem::take(&mut chat.state().notices.of(topic).1);
                 chat.notify_owners(&topic.summary(omitted));
                 Ok(())
             });
