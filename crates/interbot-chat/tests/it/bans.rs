@@ -654,6 +654,23 @@ fn only_managed_bans_are_removed_and_operators_are_not_fought() {
 }
 
 #[test]
+fn bans_that_arrive_or_are_lost_during_a_disconnection_are_set_afterwards() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        let masks = ["*!*@lost.example", "*!*@new.example"];
+        endorse(&sim, &bots[1..], &masks[..1]).await;
+        report_list(&bots[0], &[(masks[0], true)], None);
+        bots[0].chat.handle_disconnection();
+        endorse(&sim, &bots[1..], &masks[1..]).await;
+
+        bots[0].forget_events();
+        report_list(&bots[0], &[], None);
+        sim.sleep(seconds(10)).await;
+        assert_eq!(bots[0].banned(), masks);
+    });
+}
+
+#[test]
 fn ban_that_has_ended_between_two_sessions_is_removed() {
     for (ban, ending) in [
         ("!ban add troll spam", "ban remove troll"),

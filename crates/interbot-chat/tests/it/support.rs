@@ -79,6 +79,10 @@ impl ChatBot {
         self.log.borrow().clone()
     }
 
+    pub(crate) fn forget_events(&self) {
+        self.log.borrow_mut().clear();
+    }
+
     pub(crate) fn lines(&self) -> Vec<Line> {
         let lines = self
             .events()
