@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use interbot::api::{
-    self, Choice, Error, InvitedRole, MemberRole, MemberStatus, Presence, ProposedChange,
+    self, Choice, Error, InvitedRole, JoinPhase, MemberRole, MemberStatus, Presence, ProposedChange,
 };
 use interbot::client::Bot;
 use interbot::membership::ParseCodeError;
@@ -11,7 +11,7 @@ use interbot::{BotId, Invitation, UnixMillis};
 
 use super::parse::parse_duration;
 use super::{Reply, ReplyStyle, describe};
-use crate::message::Event;
+use crate::message::{Event, Message};
 use crate::session::Chat;
 use crate::{invalid, last_listener_warning, migration_notice, text};
 
@@ -52,10 +52,10 @@ pub(crate) enum Verb {
 }
 
 impl CommunityCommand {
-    pub(super) async fn execute(self, chat: &Chat, nick: &str) -> Result<Reply, Error> {
+    pub(super) async fn execute(self, chat: &Chat, message: &Message) -> Result<Reply, Error> {
         let bot = chat.bot();
         let text = match self {
-            Self::Status => status(bot).await?,
+            Self::Status => status(bot, message).await?,
             Self::Health => bot.health().await?.summary,
             Self::Members => text::list(members(bot).await?, MAX_LISTED_MEMBERS, "; "),
             Self::Proposals => proposals(bot).await?,
@@ -81,7 +81,7 @@ impl CommunityCommand {
                 bot.connect(&member, &address).await?;
                 format!("This bot is now linked with {member} at {address}.")
             }
-            Self::Join(invitation) => return join(chat, &invitation, nick).await,
+            Self::Join(invitation) => return join(chat, &invitation, &message.nick).await,
             Self::Resign => bot.resign().await?.message,
             Self::Leave => leave(bot).await?,
         };
@@ -128,13 +128,17 @@ async fn invite(bot: &Bot, role: InvitedRole) -> Result<Reply, Error> {
 }
 
 /// Describes the bot and its community, with any problems first.
-async fn status(bot: &Bot) -> Result<String, Error> {
+async fn status(bot: &Bot, message: &Message) -> Result<String, Error> {
     let status = bot.status().await?;
     if !status.is_member {
-        let progress = status.joining.as_ref().map_or(
-            "To return, send `join INVITATION`.".into(),
-            describe::join_progress,
-        );
+        let progress = match &status.joining {
+            None => "To return, send `join INVITATION`.".into(),
+            // The reason why the inviter cannot be reached has its address.
+            Some(it) if it.phase == JoinPhase::Connecting && !message.is_confidential() => {
+                "It is connecting to its inviter. Its owner gets the details in private.".into()
+            }
+            Some(progress) => describe::join_progress(progress),
+        };
         return Ok(format!("This bot is not a member. {progress}"));
     }
 

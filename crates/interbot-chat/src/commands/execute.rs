@@ -136,7 +136,7 @@ pub(crate) async fn execute(
         Command::Call { command, text } => return chat.call_offer(message, command, text).await,
         // These replies can recommend commands too, so they are qualified like the help.
         Command::Community(command) => {
-            let reply = command.execute(chat, nick).await?;
+            let reply = command.execute(chat, message).await?;
             return Ok(Reply {
                 text: chat.qualify(&reply.text),
                 ..reply
@@ -284,13 +284,21 @@ async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Err
     let mut bans = chat.bans().await?;
     let now = chat.bot().now().await?.wall;
 
+    // A channel can be secret, so its own bans are shown only there, and to an owner in private.
+    let mapping = chat.config().case_mapping;
+    let total = bans.len();
+    bans.retain(|ban| match &message.channel {
+        Some(channel) => ban.scope.includes_channel(channel, mapping),
+        None => message.is_confidential() || ban.scope.channel.is_none(),
+    });
+
     let query = fold(query);
     bans.retain(|ban| fold(&ban.subject()).contains(&query) || fold(ban.reason()).contains(&query));
     if bans.is_empty() {
-        let text = if query.is_empty() {
-            "There are no shared bans."
-        } else {
-            "No shared ban matches that."
+        let text = match total {
+            _ if !query.is_empty() => "No shared ban matches that.",
+            0 => "There are no shared bans.",
+            _ => "Each shared ban is for one channel, and is listed only there.",
         };
         return Ok(text.into());
     }

@@ -199,6 +199,10 @@ impl Chat {
                         error.kind,
                         ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied
                     );
+                // An applicant's hint can have the address of its inviter.
+                if error.kind == ErrorKind::NotAMember && !message.is_confidential() {
+                    error.hint = None;
+                }
                 error.hint = error.hint.map(|hint| self.qualify(&hint));
                 let stage = if may_differ {
                     Stage::Error

@@ -471,9 +471,17 @@ fn scoped_ban_is_set_only_in_its_network_and_channel() {
             [1, 0, 0]
         );
         assert_contains(
-            bots[2].ask("ann", "bans insults").await,
+            bots[2].command("bans insults").await,
             "troll in #TEA on testnet is active (permanent)",
         );
+
+        // The channel may be secret.
+        assert_contains(bots[0].ask("ann", "bans").await, "listed only there");
+        for (channel, expected) in [(CHANNEL, "troll in #TEA"), ("#coffee", "listed only there")] {
+            let message = Message::in_channel(channel, "olga", "!bans").with_role(Role::Owner);
+            let lines = broadcast(&sim, &bots[..1], message, seconds(10)).await;
+            assert_contains(&lines[0].text, expected);
+        }
     });
 }
 

@@ -4,7 +4,7 @@ use interbot::api::{self, InvitedRole, MemberStatus};
 use interbot::sim::Sim;
 use interbot_chat::{Event, Message, Role};
 
-use crate::support::{CHANNEL, assert_contains, broadcast, community, say, seconds};
+use crate::support::{CHANNEL, ChatBot, assert_contains, broadcast, community, say, seconds};
 
 /// Returns the last text in backticks, which is the command that a message recommends.
 fn recommended(text: &str) -> String {
@@ -180,6 +180,23 @@ fn mistakes_are_answered_with_the_next_step() {
             ("status", "1 member, 1 online. `invite` lets another bot in"),
         ] {
             assert_contains(bot.command(command).await, expected);
+        }
+    });
+}
+
+#[test]
+fn only_an_owner_learns_why_the_inviter_is_unreachable() {
+    Sim::run(1, async |sim| {
+        let [inviter] = sim.community(["teabot"]).await;
+        let invitation = inviter.invite().await.unwrap();
+        sim.crash(&inviter);
+        let bot = ChatBot::open(&sim, &sim.join("mugbot", invitation).await, "mugbot");
+        sim.sleep(seconds(60)).await;
+
+        for command in ["status", "health", "learn tea = hot"] {
+            assert_contains(bot.command(command).await, "cannot be reached (");
+            let answer = bot.ask("ann", command).await;
+            assert!(!answer.contains("cannot be reached"), "{answer}");
         }
     });
 }
