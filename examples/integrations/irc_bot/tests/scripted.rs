@@ -62,9 +62,13 @@ impl Bot {
         server
     }
 
+    fn log(&mut self) -> impl Iterator<Item = String> {
+        let lines = BufReader::new(self.process.stderr.as_mut().unwrap()).lines();
+        lines.map(Result::unwrap)
+    }
+
     fn first_log_line(&mut self) -> String {
-        let mut lines = BufReader::new(self.process.stderr.as_mut().unwrap()).lines();
-        lines.next().unwrap().unwrap()
+        self.log().next().unwrap()
     }
 }
 
@@ -189,6 +193,23 @@ fn flood_of_visitors_does_not_lock_out_the_owner() {
     server.send(":ann!~ann@ann.example PRIVMSG teabot :status");
     let is_for_owner = |_: &u32| server.expect("NOTICE").starts_with("NOTICE ann ");
     assert!((0..20).find(is_for_owner).is_some());
+}
+
+#[test]
+fn refused_channel_is_reported_and_joined_after_the_login() {
+    let mut bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    server.send(":server 477 teabot #tea :You need an account to speak");
+    server.send(":server 477 teabot bob :You need an account to message this user");
+    server.send(":server 477 teabot #milk :You need an account to join");
+    server.send(":server 900 teabot teabot!~teabot@bot.example teabot :You are logged in");
+    assert_eq!(server.expect("JOIN"), "JOIN #milk");
+
+    let refusal = bot.log().find(|line| line.starts_with("Cannot join"));
+    assert_eq!(
+        refusal.unwrap(),
+        "Cannot join #milk: You need an account to join"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod channels;
 mod owners;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use interbot_chat::{self as chat, Chat, Config, Event, Line, Role};
 use irc::client::prelude::{ChannelExt, Command, Message, Prefix, Response};
@@ -29,6 +29,8 @@ pub struct Network<'a> {
     max_bans: Option<u32>,
     /// The channels that the bot is in, by case-folded name.
     channels: BTreeMap<String, ChannelState>,
+    /// The channels that have refused the bot since it has connected or logged in.
+    refused_channels: BTreeSet<String>,
     owners: Owners,
 }
 
@@ -49,6 +51,7 @@ impl<'a> Network<'a> {
             config,
             max_bans: None,
             channels: BTreeMap::new(),
+            refused_channels: BTreeSet::new(),
             owners: Owners::default(),
         }
     }
@@ -155,6 +158,7 @@ impl<'a> Network<'a> {
         match (response, arguments) {
             (Response::RPL_WELCOME, [nick, ..]) => {
                 (self.config.nick, self.config.hostmask) = (nick.clone(), None);
+                self.refused_channels.clear();
                 log(&format!("Connected to IRC as {nick}."));
             }
             (Response::RPL_ISUPPORT, [_, tokens @ .., _]) => {
@@ -168,7 +172,13 @@ impl<'a> Network<'a> {
                 self.config.hostmask = Some(format!("{nick}!*@{host}"));
             }
             (Response::RPL_LOGGEDIN, [_, _, account, ..]) => {
-                self.config.account = Some(account.clone())
+                self.config.account = Some(account.clone());
+                // The first JOIN does not wait for NickServ, and some channels need an account.
+                for channel in std::mem::take(&mut self.refused_channels) {
+                    log(&format!("Logged in as {account}. Trying {channel} again."));
+                    self.connection
+                        .send_in_background(Command::JOIN(channel, None, None));
+                }
             }
             (Response::RPL_WHOREPLY, [_, _, user, host, _, nick, ..]) if !self.is_own(nick) => {
                 self.observe_user(&format!("{nick}!{user}@{host}"), None);
@@ -181,9 +191,21 @@ impl<'a> Network<'a> {
                 | Response::ERR_CHANNELISFULL
                 | Response::ERR_NOSUCHCHANNEL,
                 [_, channel, reason],
-            ) => log(&format!("Cannot join {channel}: {reason}")),
+            ) => self.handle_refused_join(channel, reason),
+            // Most servers use this numeric for "you need an account", also to refuse a message.
+            (Response::ERR_NOCHANMODES, [_, channel, reason])
+                if channel.is_channel_name()
+                    && !self.channels.contains_key(&self.fold(channel)) =>
+            {
+                self.handle_refused_join(channel, reason)
+            }
             _ => {}
         }
+    }
+
+    fn handle_refused_join(&mut self, channel: &str, reason: &str) {
+        log(&format!("Cannot join {channel}: {reason}"));
+        self.refused_channels.insert(channel.to_owned());
     }
 
     fn handle_isupport(&mut self, name: &str, value: &str) {
