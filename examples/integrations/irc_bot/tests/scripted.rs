@@ -6,6 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use interbot::api;
+use interbot_host::control::Client;
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,7 +16,7 @@ const OWNERS: &str = r#"owners = [["$a:ann", "*!*@ann.example"], ["*!*@2001:db8:
 struct Bot {
     process: Child,
     listener: TcpListener,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Bot {
@@ -38,7 +40,7 @@ impl Bot {
         Self {
             process,
             listener,
-            _dir: dir,
+            dir,
         }
     }
 
@@ -60,6 +62,16 @@ impl Bot {
         server.send(":eve!eve@old.example PRIVMSG #tea :history++");
         server.expect("PING interbot-");
         server
+    }
+
+    /// Renames the bot, which causes two notices: a proposal is opened, and it passes.
+    #[tokio::main(flavor = "current_thread")]
+    async fn cause_two_notices(&mut self) {
+        let dir = self.dir.path().join("state");
+        let client = Client::connect(&dir).await.unwrap();
+        let change = api::ProposedChange::rename("teabot", "kettle");
+        client.request(api::Propose::new(change)).await.unwrap();
+        assert!(self.log().any(|line| line.starts_with("Proposal 1 passed")));
     }
 
     fn log(&mut self) -> impl Iterator<Item = String> {
@@ -115,6 +127,15 @@ impl Server {
         self.send(line);
         let answer = self.expect(if is_private { "NOTICE" } else { "PRIVMSG" });
         assert!(answer.contains(expected), "{answer}");
+    }
+
+    /// Checks that no notice precedes the answer to a visitor.
+    #[track_caller]
+    fn assert_no_notice(&mut self) {
+        self.assert_answer(
+            ":bob!~b@bob.example PRIVMSG teabot :karma tea",
+            "NOTICE bob",
+        );
     }
 }
 
@@ -193,6 +214,46 @@ fn flood_of_visitors_does_not_lock_out_the_owner() {
     server.send(":ann!~ann@ann.example PRIVMSG teabot :status");
     let is_for_owner = |_: &u32| server.expect("NOTICE").starts_with("NOTICE ann ");
     assert!((0..20).find(is_for_owner).is_some());
+}
+
+#[test]
+fn notices_wait_until_the_owner_is_known_to_be_present() {
+    let check = |lines: &[&str]| {
+        let mut bot = Bot::start(OWNERS);
+        let mut server = bot.welcome();
+        lines.iter().for_each(|line| server.send(line));
+        server.assert_no_notice();
+        bot.cause_two_notices();
+        server.expect("WHOIS ann");
+        server.expect("WHOIS ann");
+
+        // Neither the owner's departure nor a stranger with her nickname releases a notice.
+        server.send(":ann!~ann@ann.example QUIT :bye");
+        server.send(":server 311 teabot ann ~eve eve.example * :Eve");
+        server.send(":server 330 teabot ann eve :is logged in as");
+        server.assert_no_notice();
+
+        server.send(":server 330 teabot ann ann :is logged in as");
+        server.expect("NOTICE ann :Proposal 1");
+        server.expect("WHOIS ann");
+        server.send(":server 311 teabot ann ~ann ann.example * :Ann");
+        server.expect("NOTICE ann :Proposal 1 passed");
+    };
+
+    let join = ":ann!~ann@ann.example JOIN #tea";
+    let absences: [&[&str]; 6] = [
+        &[":ann!~ann@ann.example NOTICE teabot :in private"],
+        &[join, ":ann!~ann@ann.example PART #tea"],
+        &[join, ":ann!~ann@ann.example QUIT :bye"],
+        &[join, ":ann!~ann@cafe.example NICK away"],
+        &[join, ":op!~op@op.example KICK #tea ANN"],
+        &[join, ":op!~op@op.example KICK #tea teabot"],
+    ];
+    std::thread::scope(|scope| {
+        for lines in absences {
+            scope.spawn(move || check(lines));
+        }
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tracks the operators and the ban list of each channel.
+//! Tracks the users, the operators and the ban list of each channel.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,8 @@ use crate::settings::BanMode;
 pub(super) struct ChannelState {
     name: String,
     /// Case-folded nicknames.
+    users: BTreeSet<String>,
+    /// Case-folded nicknames.
     operators: BTreeSet<String>,
     /// The ban list, by case-folded mask.
     bans: BTreeMap<String, ListedBan>,
@@ -23,6 +25,12 @@ impl Network<'_> {
     pub(super) fn is_operator(&self, channel: &str, nick: &str) -> bool {
         let channel = self.channels.get(&self.fold(channel));
         channel.is_some_and(|channel| channel.operators.contains(&self.fold(nick)))
+    }
+
+    pub(super) fn shares_channel_with(&self, nick: &str) -> bool {
+        let nick = self.fold(nick);
+        let mut channels = self.channels.values();
+        channels.any(|channel| channel.users.contains(&nick))
     }
 
     /// Passes the state of a channel to the chat session.
@@ -40,10 +48,11 @@ impl Network<'_> {
         let nick = message.source_nickname().unwrap_or_default();
         match &message.command {
             Command::JOIN(name, ..) if self.is_own(nick) => self.enter(chat, name),
+            Command::JOIN(name, ..) => self.add_user(name, nick),
             Command::PART(name, _) => self.remove_user(chat, name, nick),
             Command::KICK(name, user, _) => self.remove_user(chat, name, user),
-            Command::QUIT(_) => self.rename_operator(nick, None),
-            Command::NICK(new) => self.rename_operator(nick, Some(new)),
+            Command::QUIT(_) => self.rename_user(nick, None),
+            Command::NICK(new) => self.rename_user(nick, Some(new)),
             Command::ERROR(_) => {
                 for channel in std::mem::take(&mut self.channels).values() {
                     chat.leave_channel(&channel.name);
@@ -64,6 +73,9 @@ impl Network<'_> {
     fn track_response(&mut self, chat: &Chat, response: Response, arguments: &[String]) {
         match (response, arguments) {
             (Response::RPL_NAMREPLY, [_, _, name, users]) => {
+                for user in users.split(' ') {
+                    self.add_user(name, user.trim_start_matches(['~', '&', '@', '%', '+']));
+                }
                 self.update(chat, name, |this, channel| {
                     let operators = users
                         .split(' ')
@@ -120,6 +132,13 @@ impl Network<'_> {
         }
     }
 
+    fn add_user(&mut self, name: &str, nick: &str) {
+        let (key, nick) = (self.fold(name), self.fold(nick));
+        if let Some(channel) = self.channels.get_mut(&key) {
+            channel.users.insert(nick);
+        }
+    }
+
     fn remove_user(&mut self, chat: &Chat, name: &str, nick: &str) {
         let (key, folded_nick) = (self.fold(name), self.fold(nick));
         if self.is_own(nick) {
@@ -129,16 +148,19 @@ impl Network<'_> {
             self.channels.remove(&key);
             chat.leave_channel(name);
         } else if let Some(channel) = self.channels.get_mut(&key) {
+            channel.users.remove(&folded_nick);
             channel.operators.remove(&folded_nick);
         }
     }
 
-    /// Moves a user's operator status to the nickname `new`, or removes it.
-    fn rename_operator(&mut self, old: &str, new: Option<&str>) {
+    /// Gives a user the nickname `new` in all channels, or removes the user from them.
+    fn rename_user(&mut self, old: &str, new: Option<&str>) {
         let (old, new) = (self.fold(old), new.map(|nick| self.fold(nick)));
         for channel in self.channels.values_mut() {
-            if channel.operators.remove(&old) {
-                channel.operators.extend(new.clone());
+            for nicks in [&mut channel.users, &mut channel.operators] {
+                if nicks.remove(&old) {
+                    nicks.extend(new.clone());
+                }
             }
         }
     }

@@ -18,6 +18,8 @@ use owners::Owners;
 
 /// The name of a network whose server does not announce one. All integrations use the same.
 const DEFAULT_NETWORK: &str = "irc";
+/// The line of a `WHOIS` reply that names the user's account. The `irc` crate has no name for it.
+const RPL_WHOISACCOUNT: &str = "330";
 
 /// The bot's view of one IRC network.
 pub struct Network<'a> {
@@ -107,6 +109,7 @@ impl<'a> Network<'a> {
             .unwrap_or_default();
         let is_own = self.is_own(nick);
         let is_owner = !is_own && self.observe_user(&hostmask, account(message));
+        let mut present_owner = is_owner.then_some(nick);
         match &message.command {
             Command::JOIN(..) if is_own => self.config.hostmask = Some(hostmask),
             Command::NICK(new) if is_own => {
@@ -115,27 +118,39 @@ impl<'a> Network<'a> {
             }
             Command::NICK(new) => {
                 self.owners.set_offline(nick);
-                self.observe_user(&hostmask.replacen(nick, new, 1), account(message));
+                present_owner = self
+                    .observe_user(&hostmask.replacen(nick, new, 1), account(message))
+                    .then_some(new);
             }
-            // The bot would not notice if another user took the nickname afterwards.
-            Command::PART(..) | Command::QUIT(_) => self.owners.set_offline(nick),
-            Command::KICK(_, user, _) => self.owners.set_offline(user),
+            Command::PART(..) | Command::QUIT(_) => present_owner = None,
             Command::INVITE(_, channel) if is_owner => {
                 self.connection
                     .send(Command::JOIN(channel.clone(), None, None))
             }
             Command::PONG(first, second) => chat.handle_pong(second.as_ref().unwrap_or(first)),
-            Command::ERROR(_) => {
-                chat.handle_disconnection();
-                self.owners.set_all_offline();
-            }
+            Command::ERROR(_) => chat.handle_disconnection(),
             Command::Response(response, arguments) => self.handle_response(*response, arguments),
+            Command::Raw(code, arguments) if code == RPL_WHOISACCOUNT => {
+                let mapping = self.config.case_mapping;
+                if let [_, nick, account, _] = &arguments[..]
+                    && self
+                        .settings
+                        .find_owner("", Some(account), mapping)
+                        .is_some()
+                {
+                    self.handle_present_owner(nick);
+                }
+            }
             _ => {}
         }
         if let Err(error) = chat.configure(self.config()) {
             log(&error.to_string());
         }
         self.track_channels(chat, message);
+        self.forget_owners_outside_channels();
+        if let Some(nick) = present_owner {
+            self.handle_present_owner(nick);
+        }
         if let (Command::PRIVMSG(target, text), Some(Prefix::Nickname(_, _, host))) =
             (&message.command, &message.prefix)
             && !text.starts_with('\x01')
@@ -180,8 +195,11 @@ impl<'a> Network<'a> {
                         .send_in_background(Command::JOIN(channel, None, None));
                 }
             }
-            (Response::RPL_WHOREPLY, [_, _, user, host, _, nick, ..]) if !self.is_own(nick) => {
-                self.observe_user(&format!("{nick}!{user}@{host}"), None);
+            (Response::RPL_WHOREPLY, [_, _, user, host, _, nick, ..])
+            | (Response::RPL_WHOISUSER, [_, nick, user, host, ..]) => {
+                if !self.is_own(nick) && self.observe_user(&format!("{nick}!{user}@{host}"), None) {
+                    self.handle_present_owner(nick);
+                }
             }
             (Response::ERR_NOSUCHNICK, [_, nick, ..]) => self.owners.set_offline(nick),
             (
@@ -226,19 +244,35 @@ impl<'a> Network<'a> {
         }
     }
 
-    /// Returns `true` if the user is an owner, and then notes that the owner is online.
+    /// Returns `true` if the user is an owner, and then protects the hostmask from bans.
     fn observe_user(&mut self, hostmask: &str, account: Option<&str>) -> bool {
-        let Some((nick, _)) = hostmask.split_once('!') else {
+        if !hostmask.contains('!') {
             return false;
-        };
+        }
         let owner = self
             .settings
             .find_owner(hostmask, account, self.config.case_mapping);
         if let Some(owner) = owner {
-            self.owners
-                .set_online(self.connection, owner, nick, hostmask);
+            self.owners.add_hostmask(owner, hostmask);
         }
         owner.is_some()
+    }
+
+    /// Delivers notices to `nick`, which the server has just shown to be an owner's.
+    fn handle_present_owner(&mut self, nick: &str) {
+        if self.shares_channel_with(nick) {
+            self.owners.set_online(self.connection, nick);
+        } else {
+            self.owners.send_one_notice(self.connection, nick);
+        }
+    }
+
+    fn forget_owners_outside_channels(&mut self) {
+        for nick in self.owners.online().clone() {
+            if !self.shares_channel_with(&nick) {
+                self.owners.set_offline(&nick);
+            }
+        }
     }
 
     fn is_own(&self, nick: &str) -> bool {

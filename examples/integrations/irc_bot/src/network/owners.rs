@@ -1,4 +1,8 @@
 //! Tracks which owners are online, and holds notices until one is.
+//!
+//! The server reports that a user has quit or changed nickname only to those who share a channel
+//! with that user. So only an owner in one of the bot's channels counts as online. Any other may
+//! have left the nickname to a stranger, and the bot checks with `WHOIS` before each notice.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,6 +17,8 @@ const MAX_HOSTMASKS: usize = 16;
 #[derive(Default)]
 pub(super) struct Owners {
     online: BTreeSet<String>,
+    /// The nickname under which the bot has last seen an owner.
+    last_nick: Option<String>,
     /// The hostmasks that owners have had most recently, each with the owner's index in the
     /// settings.
     hostmasks: VecDeque<(usize, Mask)>,
@@ -26,17 +32,7 @@ impl Owners {
         self.hostmasks.iter()
     }
 
-    pub(super) fn set_online(
-        &mut self,
-        connection: &Connection,
-        owner: usize,
-        nick: &str,
-        hostmask: &str,
-    ) {
-        self.online.insert(nick.to_owned());
-        for text in self.pending.drain(..) {
-            connection.send_in_background(Command::NOTICE(nick.to_owned(), text));
-        }
+    pub(super) fn add_hostmask(&mut self, owner: usize, hostmask: &str) {
         if let Ok(seen) = hostmask.parse().map(|mask| (owner, mask))
             && !self.hostmasks.contains(&seen)
         {
@@ -45,12 +41,31 @@ impl Owners {
         }
     }
 
+    pub(super) fn online(&self) -> &BTreeSet<String> {
+        &self.online
+    }
+
+    pub(super) fn set_online(&mut self, connection: &Connection, nick: &str) {
+        self.online.insert(nick.to_owned());
+        self.last_nick = Some(nick.to_owned());
+        for text in self.pending.drain(..) {
+            connection.send_in_background(Command::NOTICE(nick.to_owned(), text));
+        }
+    }
+
     pub(super) fn set_offline(&mut self, nick: &str) {
         self.online.remove(nick);
     }
 
-    pub(super) fn set_all_offline(&mut self) {
-        self.online.clear();
+    /// Sends the oldest notice to an owner who is present now, but in none of the bot's channels.
+    pub(super) fn send_one_notice(&mut self, connection: &Connection, nick: &str) {
+        self.last_nick = Some(nick.to_owned());
+        if let Some(text) = self.pending.pop_front() {
+            connection.send(Command::NOTICE(nick.to_owned(), text));
+        }
+        if !self.pending.is_empty() {
+            self.look_for_owner(connection);
+        }
     }
 
     pub(super) fn notify(&mut self, connection: &Connection, text: String) {
@@ -62,6 +77,13 @@ impl Owners {
                 self.pending.pop_front();
             }
             self.pending.push_back(text);
+            self.look_for_owner(connection);
+        }
+    }
+
+    fn look_for_owner(&self, connection: &Connection) {
+        if let Some(nick) = &self.last_nick {
+            connection.send_in_background(Command::WHOIS(None, nick.clone()));
         }
     }
 }
