@@ -46,6 +46,9 @@ json_types! {
         /// Commands that this bot ignores, for example because another plugin has the same name.
         /// Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables
         /// the commands that can have the same effect, and `offers` those of all other members.
+        ///
+        /// Each item is one name without a prefix. A `log` event names any other, and each word in
+        /// it counts as a name. One that names no command, such as `*`, disables all.
         #[serde(default)]
         pub disabled_commands: Vec<String>,
         /// If `true`, all commands except those for factoids and karma need the word `interbot` in
@@ -77,6 +80,9 @@ json_types! {
         pub ping: bool,
         /// The channels that have factoids and karma of their own, or `*` for all. Other channels
         /// and private messages use the common ones. The bots in a channel must agree on this.
+        ///
+        /// On IRC and Matrix, a `log` event names an item that cannot be a channel, such as `tea`
+        /// or `#tea,`. Factoids and karma are then off in all channels that are not listed.
         #[serde(default)]
         pub separate_channels: Vec<String>,
         /// Thresholds and rate limits.

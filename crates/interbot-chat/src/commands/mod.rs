@@ -137,11 +137,8 @@ impl Spec {
         };
 
         // Disabling a command also disables those that can have its effect.
-        let mut disabled = config
-            .disabled_commands
-            .iter()
-            .filter_map(|name| Self::find(name));
-        is_on && !disabled.any(|spec| self.permissions().contains(&spec.name()))
+        let is_implied = |spec: &Self| self.permissions().contains(&spec.name());
+        is_on && !config.disables(|name| Self::find(name).is_some_and(is_implied))
     }
 
     fn usage_error(&self) -> Error {
@@ -207,16 +204,13 @@ impl Invocation {
     /// Returns `None` if this bot would not call another member for `text`.
     pub(crate) fn shared(text: &str, config: &Config) -> Option<Self> {
         let name = text::split_word(text).0.to_lowercase();
-        let disabled = &config.disabled_commands;
-        let is_on = config.call_offers && !disabled.iter().any(|it| it.to_lowercase() == "offers");
-        if !is_on {
+        if !config.call_offers || config.disables(|it| it == "offers" || it == name) {
             return None;
         }
 
-        // Other members are not called for a command that this bot offers itself or has disabled.
-        let own = config.offers.iter().filter(|offer| offer.refusal.is_none());
-        let mut excluded = own.map(|offer| &offer.name).chain(disabled);
-        if excluded.any(|other| other.to_lowercase() == name) {
+        // Other members are not called for a command that this bot offers itself.
+        let mut own = config.offers.iter().filter(|offer| offer.refusal.is_none());
+        if own.any(|offer| offer.name.to_lowercase() == name) {
             return None;
         }
 
@@ -237,6 +231,14 @@ impl Invocation {
     /// Returns `true` if this bot does not have the command, or has switched it off.
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(self.kind, Kind::Unknown)
+    }
+
+    pub(crate) fn uses_factoids_or_karma(&self) -> bool {
+        match self.kind {
+            Kind::BuiltIn(spec) => matches!(spec.group, Group::Factoids | Group::Karma),
+            Kind::KarmaChange => true,
+            Kind::Unknown | Kind::Shared(_) => false,
+        }
     }
 
     /// Returns the role that the command requires.

@@ -237,6 +237,10 @@ impl Chat {
         message: &Message,
     ) -> Result<Command, Error> {
         let command = invocation.parse(message)?;
+        if invocation.uses_factoids_or_karma() {
+            self.check_separate_channels(message)?;
+        }
+
         if message.role == Role::Visitor {
             let costs = self.costs(&command, message).await;
             let visitor = VisitorId::of(message);

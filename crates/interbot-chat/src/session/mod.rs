@@ -28,6 +28,7 @@ mod notices;
 mod offers;
 mod once;
 mod outbox;
+mod restrictions;
 mod versions;
 mod visitors;
 
@@ -149,6 +150,7 @@ impl Chat {
             tasks,
         }));
         chat.state().log_unusable_masks(&[]);
+        chat.state().log_malformed_items(None);
 
         // These tasks are only queued. They run while the event stream is polled.
         chat.spawn(chat.clone().watch_bans(ban_signals));
@@ -208,6 +210,7 @@ impl Chat {
             state.bans = None;
             state.wake_bans.raise();
             state.log_unusable_masks(&previous.owners);
+            state.log_malformed_items(Some(&previous));
         }
         Ok(())
     }

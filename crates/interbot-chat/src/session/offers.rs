@@ -85,7 +85,7 @@ fn endpoint(network: &str) -> String {
     format!("{ENDPOINT_PREFIX}{:.8}", hash.to_hex().as_str())
 }
 
-fn is_valid_name(name: &str) -> bool {
+pub(super) fn is_valid_name(name: &str) -> bool {
     (1..=MAX_NAME_LEN).contains(&name.len())
         && name.starts_with(char::is_alphanumeric)
         && name

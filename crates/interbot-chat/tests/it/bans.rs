@@ -288,11 +288,7 @@ fn unusable_mask_of_an_owner_is_logged_once_and_prevents_all_bans() {
             bots[0].reconfigure(|config| config.karma = !config.karma);
             sim.sleep(seconds(10)).await;
             assert_eq!(bots[0].banned(), NONE, "{mask}");
-
-            let quoted = format!("{mask:?}");
-            let mut events = bots[0].events();
-            events.retain(|(_, it)| matches!(it, Event::Log { text } if text.contains(&quoted)));
-            assert_eq!(events.len(), 1, "{mask}");
+            assert_eq!(bots[0].times_logged(mask), 1, "{mask}");
 
             bots[0].reconfigure(|config| config.owners[0].truncate(1));
             sim.sleep(seconds(10)).await;

@@ -432,6 +432,35 @@ fn separate_channel_has_its_own_factoids_and_karma() {
 }
 
 #[test]
+fn malformed_separate_channel_is_logged_and_publishes_nothing() {
+    let off = "Factoids and karma are off here";
+    for (item, channel, expected) in [
+        ("#hush,", "#hush", off),
+        ("#hush #staff", "#hush", off),
+        ("hush", "#hush", off),
+        ("\"*\"", "#hush", off),
+        ("#hush", "#tea", "`tea`"),
+        ("!hush:example.org", "!tea:example.org", "`tea`"),
+        ("Staff, private", "general", "`tea`"),
+    ] {
+        Sim::run(1, async |sim| {
+            let bots = community(&sim, ["teabot"]).await;
+            bots[0].reconfigure(|it| it.separate_channels = vec![item.into(), "#rust".into()]);
+            for text in ["!learn tea = hot", "tea++"] {
+                for (channel, expected) in [(channel, expected), ("#rust", "`tea`")] {
+                    let message = Message::in_channel(channel, "ann", text);
+                    let lines = broadcast(&sim, &bots, message, seconds(8)).await;
+                    assert_contains(&lines[0].text, expected);
+                }
+            }
+            let is_published = bots[0].ask("bob", "what tea").await == "tea = hot";
+            assert_eq!(is_published, expected != off, "{item}");
+            assert_eq!(bots[0].times_logged(item) > 0, expected == off, "{item}");
+        });
+    }
+}
+
+#[test]
 fn exported_rows_of_a_channel_are_imported_into_that_channel() {
     Sim::run(1, async |sim| {
         let [ChatBot { bot, .. }] = community(&sim, ["teabot"]).await;

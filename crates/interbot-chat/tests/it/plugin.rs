@@ -11,7 +11,7 @@ use interbot::client::Bot;
 use interbot::sim::Sim;
 use interbot_chat::{Chat, Config, Event, Message, Output, Role};
 
-use crate::support::{CHANNEL, assert_contains, config, seconds, visible};
+use crate::support::{CHANNEL, assert_contains, community, config, seconds, visible};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
@@ -246,7 +246,7 @@ fn bot_that_has_a_command_switched_off_yields_to_another_bots_error() {
 #[test]
 fn permission_on_a_command_covers_its_spellings_and_equivalents() {
     Sim::run(1, async |sim| {
-        let [bot] = irc_bots(&sim, ["teabot"]).await;
+        let [bot] = community(&sim, ["teabot"]).await;
         let permissions = async |text| {
             bot.chat
                 .permissions(&Message::private("eve", text))
@@ -264,8 +264,21 @@ fn permission_on_a_command_covers_its_spellings_and_equivalents() {
         ] {
             assert_eq!(permissions(text).await, expected);
         }
-        bot.reconfigure(|config| config.disabled_commands = vec!["learn".into()]);
-        assert_eq!(permissions("alias a = b").await, "");
+
+        // A malformed item is logged once, and disables what it means.
+        for (item, times_logged, what) in [
+            ("Learn", 0, "factoids what whatis"),
+            ("forget,!learn", 1, "factoids what whatis"),
+            ("interbot -learn", 1, "factoids what whatis"),
+            ("*", 1, ""),
+        ] {
+            bot.reconfigure(|config| config.disabled_commands = vec![item.into()]);
+            bot.reconfigure(|config| config.karma = !config.karma);
+            assert_eq!(permissions("alias a = b").await, "");
+            assert_eq!(permissions("what a").await, what);
+            sim.sleep(seconds(1)).await;
+            assert_eq!(bot.times_logged(item), times_logged, "{item}");
+        }
     });
 }
 

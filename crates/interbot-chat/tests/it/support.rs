@@ -109,6 +109,14 @@ impl ChatBot {
         notices.collect()
     }
 
+    /// Returns the number of lines in the log that quote `item`.
+    pub(crate) fn times_logged(&self, item: &str) -> usize {
+        let quoted = format!("{item:?}");
+        let mut events = self.events();
+        events.retain(|(_, it)| matches!(it, Event::Log { text } if text.contains(&quoted)));
+        events.len()
+    }
+
     /// Returns the masks and expiry times in `channel` that result from the events so far.
     pub(crate) fn ban_list(&self, channel: &str) -> BTreeMap<String, Option<UnixMillis>> {
         let mut list = BTreeMap::new();

@@ -1,0 +1,110 @@
+//! Applies the settings `disabled_commands` and `separate_channels`, even if they have a mistake.
+//!
+//! A malformed item would match nothing, and so protect nothing. Refusing the whole configuration
+//! would end the session, and with it answering once. So the session logs the item, and switches
+//! off what it may have been meant to protect.
+
+use interbot::api::{Error, ErrorKind};
+
+use super::offers::is_valid_name;
+use super::{Chat, State};
+use crate::commands::WORD;
+use crate::config::{Config, Protocol};
+use crate::message::{Event, Message};
+
+/// The characters with which the name of a channel starts, on IRC and Matrix.
+const CHANNEL_PREFIXES: [char; 4] = ['#', '&', '+', '!'];
+
+impl Config {
+    /// Returns `true` if `disabled_commands` has a name that `matches`. Each word of a malformed
+    /// item, such as `!learn forget`, counts as a name.
+    pub(crate) fn disables(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.disabled_commands.iter().any(|item| {
+            let item = item.to_lowercase();
+            let mut words = item.split(|c: char| !c.is_alphanumeric() && !"-_".contains(c));
+            means_all(&item) || words.any(|word| matches(word.trim_start_matches(['-', '_'])))
+        })
+    }
+
+    fn malformed_commands(&self) -> impl Iterator<Item = String> {
+        self.disabled_commands.iter().filter_map(|item| {
+            let disabled = if means_all(item) {
+                "all commands are"
+            } else if !item.is_empty() && !is_valid_name(item) {
+                "each command that it names is"
+            } else {
+                return None;
+            };
+            Some(format!(
+                "disabled_commands has {item:?}, but each item must be one command without a \
+                 prefix, such as learn; until it is corrected, {disabled} disabled"
+            ))
+        })
+    }
+
+    /// `channel` is the one in use, if any.
+    fn malformed_channels(&self, channel: Option<&str>) -> impl Iterator<Item = String> {
+        // Other platforms have channels with any name, and their integrations often keep the
+        // default protocol. So this needs a further sign of IRC or Matrix.
+        let has_prefix = channel.is_some_and(|name| name.starts_with(['#', '&', '!']));
+        let is_checked = self.protocol != Protocol::Other && (self.ping || has_prefix);
+
+        let is_well_formed = |item: &str| {
+            let is_one_name = !item.contains(|c: char| c == ',' || c.is_whitespace());
+            matches!(item, "" | "*") || (item.starts_with(CHANNEL_PREFIXES) && is_one_name)
+        };
+        let items = self.separate_channels.iter();
+        let malformed = items.filter(move |item| is_checked && !is_well_formed(item));
+        malformed.map(|item| {
+            format!(
+                "separate_channels has {item:?}, but each item must be one channel, such as #tea, \
+                 or a bare *; until it is corrected, factoids and karma are off in the channels \
+                 that are not listed correctly"
+            )
+        })
+    }
+
+    fn malformed_items(&self) -> impl Iterator<Item = String> {
+        self.malformed_commands()
+            .chain(self.malformed_channels(None))
+    }
+}
+
+/// Returns `true` for an item that does not name the commands that it means, such as `*`.
+fn means_all(item: &str) -> bool {
+    item.eq_ignore_ascii_case(WORD) || item.contains('*') || item.contains("++")
+}
+
+impl State {
+    /// Names each malformed item, unless the `previous` settings had it too.
+    pub(super) fn log_malformed_items(&mut self, previous: Option<&Config>) {
+        let known: Vec<_> = previous
+            .iter()
+            .flat_map(|it| it.malformed_items())
+            .collect();
+        let config = self.config.clone();
+        for text in config.malformed_items().filter(|it| !known.contains(it)) {
+            self.emit(Event::Log { text });
+        }
+    }
+}
+
+impl Chat {
+    /// Fails if `message` would use the common factoids or karma, although a malformed item may be
+    /// meant for its channel. A published text cannot be taken back, so this does not guess.
+    pub(super) fn check_separate_channels(&self, message: &Message) -> Result<(), Error> {
+        let mut state = self.state();
+        let channel = message.channel.as_deref();
+        if channel.is_none() || state.config.separate_channel(message).is_some() {
+            return Ok(());
+        }
+        let Some(text) = state.config.malformed_channels(channel).next() else {
+            return Ok(());
+        };
+
+        // The item may name a secret channel, so only the log has it.
+        state.emit(Event::Log { text });
+        let message = "factoids and karma are off here, because a setting of this bot is malformed";
+        Err(Error::new(ErrorKind::PermissionDenied, message).with_hint("its log has the details"))
+    }
+}
