@@ -26,6 +26,28 @@ def test_brackets_and_quotes_are_not_interpreted(server):
     ann.ask("lim", "interbot nonsense", "`nonsense` is not a chat command")
 
 
+def test_visitor_learns_no_address_and_no_secret_channel(testbed, server):
+    secrets = {
+        "listen": testbed.address("lim"),
+        "advertise": "198.51.100.7:7700",
+        "protected": "ann=*!ann@198.51.100.8",
+        "separateChannels": "#hush",
+    }
+    more = {f"plugins.Interbot.{name}": value for name, value in secrets.items()}
+    server.limnoria("lim", more=more | {"abuse.flood.command": False})
+    server.await_bots("lim")
+    ann, eve = server.ann, server.user("eve")
+    for name, value in secrets.items():
+        ann.ask("lim", f"config plugins.Interbot.{name}", value)
+        eve.ask("lim", f"config plugins.Interbot.{name}", "owner capability")
+    ann.ask("lim", "disable Config searchvalues", "succeeded")
+    since = eve.say("lim", "config searchvalues 198.51.100.8")
+    assert "protected" not in eve.expect(since, nick="lim").text
+
+    since = ann.say("#tea", "!interbot import #tea")
+    ann.expect(since, "separateChannels is now #hush #tea", target="ann")
+
+
 def test_factoids_plugin_keeps_its_commands(server):
     server.limnoria("lim", plugins=["Factoids"])
     server.await_bots("lim")

@@ -14,6 +14,7 @@ def configure(advanced):
 
 Interbot = conf.registerPlugin("Interbot")
 
+# Anyone can read a setting that is not private, and some have addresses or secret channels.
 conf.registerGlobalValue(
     Interbot,
     "listen",
@@ -21,12 +22,13 @@ conf.registerGlobalValue(
         "",
         "Where other bots connect to this one, such as 0.0.0.0:7700. "
         "To invite, a bot needs this or a relay.",
+        private=True,
     ),
 )
 conf.registerGlobalValue(
     Interbot,
     "advertise",
-    registry.String("", "The public HOST:PORT, if the bot is behind a router."),
+    registry.String("", "The public HOST:PORT, if the bot is behind a router.", private=True),
 )
 conf.registerGlobalValue(
     Interbot,
@@ -37,7 +39,9 @@ conf.registerGlobalValue(
     Interbot,
     "protected",
     registry.SpaceSeparatedListOfStrings(
-        [], "Further masks that no shared ban may match, each as USER=MASK, such as ann=$a:ann."
+        [],
+        "Further masks that no shared ban may match, each as USER=MASK, such as ann=$a:ann.",
+        private=True,
     ),
 )
 conf.registerGlobalValue(
@@ -74,6 +78,6 @@ conf.registerGlobalValue(
     Interbot,
     "separateChannels",
     registry.SpaceSeparatedListOfStrings(
-        [], "The channels that have factoids and karma of their own, or * for all."
+        [], "The channels that have factoids and karma of their own, or * for all.", private=True
     ),
 )

@@ -21,7 +21,14 @@ ANY_CHANNEL = "#interbot-any-channel"
 
 
 def copy(plugin, irc, channels):
-    """Imports the data of `channels`, and replies with the outcome. It blocks."""
+    """Imports the data of `channels`. It blocks, and its replies can name secret channels."""
+    for item in conf.supybot.plugins.Interbot.separateChannels():
+        # The data of the channel that the item means would become common.
+        if item != "*" and not irc.isChannel(item):
+            form = "channels that are separated only by spaces, or *"
+            irc.error(f"Correct {item!r} in separateChannels first. It takes {form}.", private=True)
+            return
+
     known = _known_channels() | set(map(ircutils.toLower, channels))
     # The outcome for each pair of a source and a destination.
     outcomes = {}
@@ -31,7 +38,7 @@ def copy(plugin, irc, channels):
         route = _directory(channel), scope
         if route not in outcomes:
             outcomes[route] = _import(plugin, channel, scope)
-        irc.reply(f"{channel}: {outcomes[route]}.{_remark(channel, scope, known)}")
+        irc.reply(f"{channel}: {outcomes[route]}.{_remark(channel, scope, known)}", private=True)
 
     # Common data would also appear in the channels that the owner has not named.
     affected = sorted(known) if any(map(_has_common_databases, channels)) else channels
@@ -177,5 +184,6 @@ def _separate(irc, channels):
             setting.setValue([*setting(), channel])
     irc.reply(
         f"separateChannels is now {setting}. Set that at the other bots there too, "
-        "and then import again at any whose data was common."
+        "and then import again at any whose data was common.",
+        private=True,
     )
