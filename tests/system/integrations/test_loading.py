@@ -5,7 +5,7 @@ import time
 import pytest
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, start
+from .existing import FRAMEWORKS, start, start_twins
 from .irc import CHANNEL
 
 pytestmark = pytest.mark.integrations
@@ -44,6 +44,38 @@ def test_user_who_may_not_learn_cannot_change_a_factoid(server, kind):
     eve.ask("bot", "!interbot what download", "download = good.example")
     if kind == "limnoria":
         eve.ask("bot", "!learn download = x", "don't have the factoids.learn capability")
+
+
+# The framework, a restriction with a mistake, and what the log then says.
+MISTAKES = [
+    ("limnoria", {"plugins.Interbot.separateChannels": "#tea, #staff"}, 'has "#tea,"'),
+    ("sopel", 'separate_channels = "*"', "separate_channels has"),
+    ("sopel", "separate_channels =\n  #staff\n  #tea", "double quotes around #tea"),
+    ("sopel", "admin_commands = forget !Learn", "admin_commands has"),
+    ("eggdrop", 'set interbot(separate-channels) {"#tea", "#staff"}', "separate_channels has"),
+    ("eggdrop", "set interbot(flags) {!learn n}", "interbot(flags) has {!learn n}"),
+    ("eggdrop", "set interbot(flags) {forget learn}", "interbot(flags) has {forget learn}"),
+]
+
+
+@pytest.mark.parametrize(("kind", "setting", "warning"), MISTAKES)
+def test_mistake_in_a_restriction_is_logged_and_opens_nothing(server, kind, setting, warning):
+    more = {
+        "limnoria": lambda: setting | {"plugins.Interbot.factoids": True},
+        "sopel": lambda: f"factoids = true\nmisspelt = 1\n{setting}",
+        "eggdrop": lambda: f"array set interbot {{factoids 1 misspelt 1}}; {setting}",
+    }
+    start_twins(server, kind, more=more[kind]())
+    eve = server.user("eve")
+    eve.say(CHANNEL, "!learn door = 4711")
+    time.sleep(QUIET_PERIOD)
+    assert server.testbed.connect("one").api.chat_get_fact(key="door") is None
+    assert len(eve.answers("!calc 2+2")) == 1
+
+    log = server.testbed.log("one")
+    assert warning in log and (kind == "limnoria" or "misspelt" in log)
+    if kind == "limnoria":
+        server.ann.ask("one", "interbot import #tea", "Correct '#tea,' in separateChannels")
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)
