@@ -9,7 +9,8 @@ from interbot.types import ChatBanRequest, ChatConfig
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .irc import CHANNEL, KINDS, InspIrcd
+from .irc import CHANNEL, KINDS, PASSWORD, InspIrcd
+from .test_notices import start_bouncer, with_password
 
 pytestmark = pytest.mark.integrations
 
@@ -83,6 +84,29 @@ def test_channel_follows_the_safe_shared_bans(testbed, server, kind):
     assert ann.bans() == {manual}
     assert not ann.find(since, gone, nick="bot", command="MODE")
     assert not ann.find(command="KICK")
+
+
+@pytest.mark.parametrize("join_delay", [0, 10])
+@pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])
+def test_bans_are_followed_after_a_bouncers_reconnection(testbed, server, kind, join_delay):
+    ann, voters = server.ann, Voters(testbed)
+    lost, ended = "*!*@lost.example", "*!*@ended.example"
+    voters.ban(lost)
+    voters.ban(ended)
+    start_bouncer(server, join_delay)
+    start_as_operator(server, kind, **with_password(server, kind, {}))
+    until(lambda: ann.bans() == {lost, ended})
+    time.sleep(QUIET_PERIOD)
+
+    # To the bot, a removal in its absence looks like a restart of the server.
+    since = len(ann.lines)
+    ann.run(f"OPER oper {PASSWORD}")
+    ann.run(f"KILL bot :bye\r\nMODE {CHANNEL} -b {lost}")
+    ann.expect(since, nick="bot", command="JOIN")
+    ann.send(f"MODE {CHANNEL} +o bot")
+    until(lambda: ann.bans() == {lost, ended})
+    voters.unban(ended)
+    until(lambda: ann.bans() == {lost})
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -43,7 +43,7 @@ class ServerWithAccounts(InspIrcd):
             user.expect(command="900" if account else "901")
 
 
-def start_bouncer(server):
+def start_bouncer(server, join_delay=0):
     """Starts ZNC, through which the bots then connect."""
     testbed = server.testbed
     testbed.write(
@@ -61,6 +61,7 @@ def start_bouncer(server):
         Pass = plain#{PASSWORD}
         Nick = bot
         <Network tea>
+        JoinDelay = {join_delay}
         Server = 127.0.0.1 {server.port}
         </Network>
         </User>
