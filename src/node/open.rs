@@ -139,8 +139,9 @@ impl StoredStart {
             Start::Genesis(genesis) => ChosenCommunity::Voted(Bootstrap::Genesis(genesis)),
             Start::Join { invitation, reason } => {
                 // Store the inviter's addresses, so that a later start can dial it without the
-                // invitation.
-                for address in invitation.addresses() {
+                // invitation. The address that was added last is dialled first.
+                let addresses: Vec<_> = invitation.addresses().collect();
+                for address in addresses.into_iter().rev() {
                     self.settings.add_peer(invitation.inviter(), address.into());
                 }
                 let name = self.settings.name().into();

@@ -54,6 +54,21 @@ fn applicant_joins_at_the_last_of_four_long_addresses() {
 }
 
 #[test]
+fn restarted_bot_dials_the_addresses_of_its_inviter_in_order() {
+    let mut hosts = Hosts::founder();
+    set_addresses(&mut hosts, ANN, &["ann", "relay"]);
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.start(BOB, join(&invitation));
+    hosts.ok(BOB, api::Ready::default());
+
+    hosts.crash(ANN);
+    hosts.start(BOB, Start::Resume);
+    hosts.run(10 * SECOND);
+    let expected = [("ann".into(), false), ("relay".into(), false)];
+    assert_eq!(hosts.dials(BOB)[..2], expected);
+}
+
+#[test]
 fn invitation_has_a_warning_only_if_all_its_addresses_are_private() {
     let mut hosts = Hosts::founder();
     set_addresses(&mut hosts, ANN, &["tcp://10.0.0.1:1", "ws://[fd00::1]"]);
