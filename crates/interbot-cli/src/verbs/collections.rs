@@ -10,8 +10,8 @@ use interbot::api::{self, Error, ErrorKind, Json, LogRecord, MergeKind};
 use interbot_host::transfer::{all_pages, scan_entries};
 
 use super::ValueArg;
-use super::data::print_value;
-use crate::error::Result;
+use super::data::{CHAT_INTERNAL_NAMESPACES, print_value};
+use crate::error::{Result, invalid};
 use crate::output::{escape, millis, views};
 use crate::session::Session;
 
@@ -79,6 +79,7 @@ impl LogArgs {
                 value,
                 ttl,
             } => {
+                check_not_chat(&namespace)?;
                 let request = api::Append::new(namespace, value.read()?)
                     .with_scope(scope)
                     .with_ttl_ms(ttl.map(millis));
@@ -155,6 +156,7 @@ impl SetVerb {
 
         match self {
             Self::Add(ElementArgs { namespace, key }) => {
+                check_not_chat(&namespace)?;
                 let value = Json::encode(&true)?;
                 let request = api::Put::new(namespace, key, value);
                 session.perform(request).await
@@ -184,6 +186,18 @@ impl SetVerb {
             }
         }
     }
+}
+
+/// Refuses the namespaces of the chat layer, where an element of a set would replace a factoid.
+fn check_not_chat(namespace: &str) -> Result<()> {
+    if interbot_chat::import::kind(namespace).is_some()
+        || CHAT_INTERNAL_NAMESPACES.contains(&namespace)
+    {
+        return Err(invalid(format_args!(
+            "`{namespace}` belongs to the chat commands, and is neither a log nor a set"
+        )));
+    }
+    Ok(())
 }
 
 fn not_in(namespace: &str, item: &str) -> Error {

@@ -16,9 +16,12 @@ use serde::{Deserialize, Serialize};
 use super::ValueArg;
 use super::collections::{LogArgs, SetVerb};
 use crate::error::{Result, invalid};
-use crate::output::{escape_lines, millis, now, value_text, views};
+use crate::output::{escape, escape_lines, millis, now, value_text, views};
 use crate::session::Session;
 use crate::transfer::{ExportArgs, ImportArgs, ImportFactsArgs};
+
+/// The namespaces of the chat layer other than those of factoids, karma and bans.
+pub(super) const CHAT_INTERNAL_NAMESPACES: [&str; 2] = ["chat-nicks", "chat-ban-exemptions"];
 
 #[derive(Subcommand)]
 pub(crate) enum DataVerb {
@@ -228,6 +231,8 @@ impl DataVerb {
                 key,
                 amount,
             } => {
+                let value = Json::encode(&amount)?;
+                let (key, _) = entry_to_write(session, &namespace, Kind::Counter, &key, &value)?;
                 let request = api::Increment::new(namespace, key, amount);
                 session.show(request, i64::to_string).await
             }
@@ -353,10 +358,29 @@ async fn put(
     if target.kind == Kind::Counter {
         return Err(invalid("a counter cannot be set").with_hint("use `interbot increment`"));
     }
-    let request = api::Put::new(target.namespace, target.key, value.read()?)
+    let value = value.read()?;
+    let (key, value) =
+        entry_to_write(session, &target.namespace, target.kind, &target.key, &value)?;
+    let request = api::Put::new(target.namespace, key, value)
         .with_kind(target.kind.into())
         .with_ttl_ms(ttl.map(millis));
     session.perform(request).await
+}
+
+/// Like [`stored_entry`], but tells the user of a changed key, which `get` and `delete` will need.
+fn entry_to_write(
+    session: &Session,
+    namespace: &str,
+    kind: Kind,
+    key: &str,
+    value: &Json,
+) -> Result<(String, Json)> {
+    let (stored_key, value) = stored_entry(namespace, kind.into(), key, value)?;
+    if stored_key != key {
+        let note = format!("In `{namespace}`, the key for this is `{stored_key}`.");
+        session.output.note(&escape(&note));
+    }
+    Ok((stored_key, value))
 }
 
 /// Returns the key and value to write. As in an import, the chat layer normalises the entries of its
@@ -367,6 +391,11 @@ pub(crate) fn stored_entry(
     key: &str,
     value: &Json,
 ) -> Result<(String, Json)> {
+    if CHAT_INTERNAL_NAMESPACES.contains(&namespace) {
+        return Err(invalid(format_args!(
+            "only the chat commands write to `{namespace}`"
+        )));
+    }
     if let Some(expected) = interbot_chat::import::kind(namespace).and_then(Kind::of)
         && Kind::of(kind) != Some(expected)
     {

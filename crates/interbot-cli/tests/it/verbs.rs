@@ -48,6 +48,17 @@ fn reads_find_the_kind_of_a_namespace() {
 }
 
 #[test]
+fn writes_to_the_namespaces_of_the_chat_use_its_keys() {
+    let bot = TestBot::create("ann");
+    bot.fails("increment chat-karma '#Tea  Alice' 5", 0, "`#tea  alice`");
+    assert_eq!(bot.run("get chat-karma '#tea  alice'"), "5\n");
+    bot.run(r#"put chat-facts Tea --parse '{"key": "Tea", "text": "hot"}'"#);
+    assert_eq!(bot.json("get chat-facts tea")["value"]["text"], "hot");
+    bot.run("put chat-bans troll spam --kind per-author");
+    assert_eq!(bot.json("list chat-bans")[0]["value"]["mask"], "troll");
+}
+
+#[test]
 fn logs_sets_and_rankings_have_subcommands() {
     let bot = TestBot::create("ann");
     let id = bot.run("log append quotes 'milk first'");
@@ -210,6 +221,13 @@ fn mistakes_are_explained_with_their_exit_status() {
         ("put Facts tea hot", 2, "namespace"),
         ("put facts tea --parse hot", 2, "omit --parse"),
         ("put --kind counter karma rust 1", 2, "`interbot increment`"),
+        ("put chat-facts tea hot", 2, "`interbot import-facts`"),
+        ("put chat-karma troll 0", 2, "only the kind counter"),
+        ("put chat-bans troll spam", 2, "only the kind per-author"),
+        ("put chat-nicks libera ann", 2, "only the chat commands"),
+        ("increment chat-facts tea", 2, "only the kind map"),
+        ("set add chat-facts tea", 2, "neither a log nor a set"),
+        ("log append chat-karma tea", 2, "neither a log nor a set"),
         (
             &format!("put facts tea {}", "x".repeat(70_000)),
             2,
