@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use tempfile::NamedTempFile;
 
 use crate::error::{Context, Result, invalid};
 
@@ -31,14 +32,29 @@ pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
         unfinished.as_file_mut().write_all(bytes)?;
         unfinished.as_file().sync_all()?;
         // The temporary path is absolute, and both must be on one mount.
-        unfinished.persist_noclobber(std::path::absolute(file)?)?;
-        // Other systems cannot open a directory.
-        if cfg!(unix) {
-            File::open(dir)?.sync_all()?;
+        let file = std::path::absolute(file)?;
+        if let Err(failure) = unfinished.persist_noclobber(&file) {
+            persist_over_placeholder(failure.file, &file)?;
+        }
+        // Only Unix can open a directory, and only one that the user may list. The file is complete
+        // in any case.
+        if let Ok(dir) = File::open(dir) {
+            dir.sync_all()?;
         }
         Ok(())
     };
     create().context(format_args!("cannot create {}", file.display()))
+}
+
+/// Renames `unfinished` to the new `file` on a file system that has neither an exclusive rename nor
+/// hard links, such as exFAT through FUSE. An empty file reserves the name first.
+fn persist_over_placeholder(unfinished: NamedTempFile, file: &Path) -> io::Result<()> {
+    File::create_new(file)?;
+    if let Err(failure) = unfinished.persist(file) {
+        let _ = fs::remove_file(file);
+        return Err(failure.error);
+    }
+    Ok(())
 }
 
 /// Returns the parser for a path argument that cannot be standard input or output. It refuses `-`,
@@ -82,4 +98,22 @@ pub(crate) fn read_text(file: &Path) -> Result<String> {
         text.remove(0);
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rename_over_a_placeholder_replaces_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("export");
+        for (text, is_written) in [("first", true), ("second", false)] {
+            let unfinished = NamedTempFile::new_in(&dir).unwrap();
+            fs::write(&unfinished, text).unwrap();
+            let result = persist_over_placeholder(unfinished, &file);
+            assert_eq!(result.is_ok(), is_written);
+            assert_eq!(fs::read_to_string(&file).unwrap(), "first");
+        }
+    }
 }

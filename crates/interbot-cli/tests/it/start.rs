@@ -567,6 +567,14 @@ fn privileged_root_asks_the_bot_of_another_user_but_does_not_open_its_directory(
     );
     process.first_json();
     bot.run("backup running.backup");
+
+    // That user can export to a directory that it may write to, but not list.
+    fs::create_dir(bot.path("inbox")).unwrap();
+    fs::set_permissions(bot.path("inbox"), PermissionsExt::from_mode(0o733)).unwrap();
+    let mut export = isolated(bot.path("interbot"), &bot.path(""));
+    export.args(["-d", "bot", "export", "facts", "inbox/facts"]);
+    stdout(export.uid(NOBODY).gid(NOBODY));
+
     let checks = bot.json("doctor");
     let mut checks = checks.as_array().unwrap().iter();
     assert!(checks.any(|one| one["check"] == "permissions" && one["outcome"] == "ok"));
