@@ -14,6 +14,7 @@ mod log;
 mod migration;
 mod monitoring;
 mod network;
+mod paste;
 pub(crate) mod relay;
 mod service;
 
@@ -60,7 +61,8 @@ pub(crate) enum StartVerb {
     /// Join a community with an invitation, and run the bot
     ///
     /// If the data directory holds another community, the bot resumes in that one; `interbot
-    /// migrate` moves it. The network options are saved in config.toml, unless that file exists.
+    /// migrate` moves it. With `-`, a bot that has a community resumes in it until an invitation
+    /// arrives. The network options are saved in config.toml, unless that file exists.
     Join {
         /// The invitation, @FILE, or - for standard input. Other users of this computer can see
         /// arguments, so prefer the last two
@@ -138,13 +140,31 @@ impl StartVerb {
     /// Runs the bot until it stops.
     pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
         let output = output.with_queued_notes();
+        if let Ok(config) = &config
+            && paste::may_resume(&self, config)
+        {
+            return paste::resume_until_pasted(&self, config, output).await;
+        }
+
         let start = async {
             let config = config?;
-            if !self.bot().embedded {
-                return self.start(config, output).await;
+            if self.bot().embedded {
+                embedded::ignore_signals(output)?;
             }
-            embedded::ignore_signals(output)?;
-            embedded::after_predecessor(async || self.start(config.clone(), output).await).await
+            // Read the invitation before `Service::new` installs the signal handlers, so that
+            // Ctrl-C can still end a wait for standard input.
+            let invitation = match &self {
+                Self::Join { invitation, .. } => Some(read_invitation(invitation, output)?),
+                _ => None,
+            };
+            let start = async || {
+                self.start(config.clone(), invitation.as_deref(), output)
+                    .await
+            };
+            match self.bot().embedded {
+                true => embedded::after_predecessor(start).await,
+                false => start().await,
+            }
         };
         match start.await {
             Ok((service, instance)) => service.serve(instance).await,
@@ -158,7 +178,12 @@ impl StartVerb {
     }
 
     /// Applies the options to `config`, starts the bot, and warns of options that have no effect.
-    async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
+    async fn start(
+        &self,
+        mut config: Config,
+        invitation: Option<&str>,
+        output: Output,
+    ) -> Result<(Service, Instance)> {
         let args = self.bot();
         // Keep the settings of the file, to find out below which options are not saved in it.
         let mut stored = config.settings.clone();
@@ -177,22 +202,22 @@ impl StartVerb {
             config.settings.community = Some(community.into());
         }
 
-        // Read the invitation before `Service::new` installs the signal handlers, so that Ctrl-C
-        // can still end a wait for standard input.
-        let invitation = match self {
-            Self::Join { invitation, .. } => read_invitation(invitation, output)?,
-            // The other subcommands have none. The empty text causes no warning below.
-            _ => String::new(),
-        };
-        if let Some(warning) = relay::invitation_warning(&config.settings, &invitation) {
+        if let Some(invitation) = invitation
+            && let Some(warning) = relay::invitation_warning(&config.settings, invitation)
+        {
             output.warning(&warning);
         }
 
         let service = Service::new(config, output, args).await?;
         self.save_proxy(&service.config, &mut stored)?;
         let instance = match self.start_fixed(&service, &stored, output).await? {
-            Some(instance) => instance,
-            None => self.start_bot(&service, &invitation, output).await?,
+            Some(instance) => {
+                if invitation.is_some() {
+                    warn_of_ignored_invitation("this bot has a fixed member list", output);
+                }
+                instance
+            }
+            None => self.start_bot(&service, invitation, output).await?,
         };
 
         // A member's name is in the member list, and the option does not change it. A parent
@@ -269,12 +294,7 @@ impl StartVerb {
         };
 
         match fixed::start(service, file, community).await {
-            Ok(instance) => {
-                if matches!(self, Self::Join { .. }) {
-                    warn_of_ignored_invitation("this bot has a fixed member list", output);
-                }
-                Ok(Some(instance))
-            }
+            Ok(instance) => Ok(Some(instance)),
             // A bot that has migrated still has the list in its configuration file. By now, that
             // list may be missing, or call this bot a former member.
             Err(_)
@@ -292,19 +312,22 @@ impl StartVerb {
         }
     }
 
-    /// Creates, joins or resumes the community, as the subcommand says. Only `join` has an
-    /// `invitation`.
+    /// Creates, joins or resumes the community, as the subcommand says. Without an `invitation`,
+    /// `join` resumes.
     async fn start_bot(
         &self,
         service: &Service,
-        invitation: &str,
+        invitation: Option<&str>,
         output: Output,
     ) -> Result<Instance> {
         let builder = service.builder();
-        match self {
-            Self::Create {
-                rules, description, ..
-            } => {
+        match (self, invitation) {
+            (
+                Self::Create {
+                    rules, description, ..
+                },
+                _,
+            ) => {
                 let wanted = apply_rules(Rules::default(), rules)?;
                 let builder = builder.create().rules(wanted).description(description);
                 let instance = service.start(builder).await?;
@@ -317,14 +340,14 @@ impl StartVerb {
                 Ok(instance)
             }
 
-            Self::Join { reason, .. } => {
+            (Self::Join { reason, .. }, Some(invitation)) => {
                 let builder = builder.join(invitation).reason(reason);
                 self.join_or_resume(service, builder, invitation, output)
                     .await
             }
 
             // By default, the builder resumes the stored community.
-            Self::Run { .. } => service.start(builder).await,
+            (Self::Join { .. }, None) | (Self::Run { .. }, _) => service.start(builder).await,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Starting, configuring and stopping a bot.
 
 use std::fs;
+use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -237,6 +238,31 @@ fn wrapped_invitation_is_read_from_standard_input() {
             .stdin(fs::File::open(bob.path("pasted")).unwrap()),
     );
     bob.run("ready --timeout 90s");
+}
+
+#[test]
+fn join_from_standard_input_resumes_until_an_invitation_arrives() {
+    let ann = TestBot::create("ann");
+    let mut bob = ann.admit("bob", "learner");
+    bob.stop();
+    let join = |stdin| Process::spawn(bob.command("join - --no-listen").stdin(stdin));
+
+    // A restarted container has an input that is closed, or open and silent.
+    for stdin in [Stdio::null(), Stdio::piped()] {
+        let mut process = join(stdin);
+        bob.run("ready --timeout 90s");
+        bob.run("stop");
+        assert_eq!(process.wait(), Some(0));
+    }
+
+    // Bob is removed while he is offline, so his stored state still calls him a member.
+    ann.run("propose remove bob");
+    wait_until(|| !ann.run("members").contains("bob"));
+    let process = join(Stdio::piped());
+    wait_until(|| process.stdout().contains("Started"));
+    let invitation = ann.run("invite --role learner");
+    write!(process.child.stdin.as_ref().unwrap(), "\n{invitation}").unwrap();
+    wait_until(|| ann.run("proposals").contains("bob"));
 }
 
 #[test]
