@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use interbot_testkit::process::capture_stderr;
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_interbot-cluster");
@@ -46,8 +47,10 @@ impl Process {
             .args(&args)
             .arg(address)
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().expect("the program starts");
+        capture_stderr(&mut child);
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         let (sender, events) = channel();
         std::thread::spawn(move || {

@@ -7,6 +7,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use interbot_testkit::process::capture_stderr;
 use serde_json::Value;
 
 /// How long the test waits for a client process to print an event. It is generous, to allow for a
@@ -31,8 +32,10 @@ impl Terminal {
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("failed to start the client");
+        capture_stderr(&mut child);
         let (input, output) = (
             child.stdin.take().expect("stdin is piped"),
             child.stdout.take().expect("stdout is piped"),

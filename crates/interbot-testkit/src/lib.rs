@@ -5,6 +5,7 @@
 
 pub mod citations;
 pub mod network;
+pub mod process;
 #[cfg(unix)]
 pub mod timing;
 pub mod vectors;

@@ -71,7 +71,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         server: Arc::new(Https::new(&server, &options.ca)?),
         requests: JoinSet::new(),
         last_request_error: None,
-        storage: ItemLog::open(storage_path.as_ref())?,
+        storage: ItemLog::open(storage_path.as_ref(), std::io::stderr())?,
         blog: Microblog::new(config, key, random()?, clock.now()),
         synced: BTreeSet::new(),
         timeline: (!options.json).then(Timeline::default),

@@ -21,8 +21,9 @@ pub(crate) struct ItemLog {
 }
 
 impl ItemLog {
-    /// Opens or creates the log, locks it, and moves a partial last entry to another file.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+    /// Opens or creates the log, locks it, and moves a partial last entry to another file. That is
+    /// reported to `warnings`.
+    pub(crate) fn open(path: &Path, mut warnings: impl Write) -> Result<Self, Failure> {
         let with_context = |error: std::io::Error| format!("{}: {error}", path.display());
         let file = File::options()
             .read(true)
@@ -47,7 +48,7 @@ impl ItemLog {
             create_file(&cut_path, rest, SECRET_MODE)?;
             file.set_len(valid_len as u64).map_err(with_context)?;
             writeln!(
-                std::io::stderr(),
+                warnings,
                 "warning: {} is incomplete or damaged after byte {valid_len}, so posts may be \
                  missing; the remaining {} bytes were moved to {}",
                 path.display(),
@@ -123,13 +124,14 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let path = directory.path().join("ann.records");
         let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("the name is valid"));
-        let mut log = ItemLog::open(&path)?;
+        let mut warnings = Vec::new();
+        let mut log = ItemLog::open(&path, &mut warnings)?;
         log.add(&ann, b"one");
         log.add(&bob, b"two");
         log.add(&ann, b"three");
         assert_eq!(log.items_of(&ann)?, ["one", "three"]);
         assert!(
-            ItemLog::open(&path).is_err(),
+            ItemLog::open(&path, &mut warnings).is_err(),
             "the log must be locked while it is open"
         );
         drop(log);
@@ -138,7 +140,7 @@ mod tests {
             .write(true)
             .open(&path)?
             .set_len(length - 1)?;
-        let mut log = ItemLog::open(&path)?;
+        let mut log = ItemLog::open(&path, &mut warnings)?;
         log.add(&ann, b"four");
         assert_eq!(
             (log.items_of(&ann)?, log.items_of(&bob)?),
@@ -150,11 +152,12 @@ mod tests {
         let mut damaged = std::fs::read(&path)?;
         damaged[1] = 0xff;
         std::fs::write(&path, &damaged)?;
-        ItemLog::open(&path)?;
+        ItemLog::open(&path, &mut warnings)?;
 
         let cut = |name| std::fs::read(directory.path().join(name));
         assert_eq!(cut("ann.records.cut1")?, b"\x03\x00\x05annthre");
         assert_eq!(cut("ann.records.cut2")?, damaged);
+        assert_eq!(String::from_utf8_lossy(&warnings).lines().count(), 2);
         Ok(())
     }
 }

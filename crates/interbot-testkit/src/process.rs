@@ -1,0 +1,15 @@
+//! Helpers for tests that run a program.
+
+use std::io::{BufRead, BufReader};
+use std::process::Child;
+
+/// Passes the piped standard error of `child` to the test harness, which shows it only if the test
+/// fails.
+pub fn capture_stderr(child: &mut Child) {
+    let errors = child.stderr.take().expect("stderr is piped");
+    std::thread::spawn(move || {
+        for line in BufReader::new(errors).lines().map_while(Result::ok) {
+            eprintln!("{line}");
+        }
+    });
+}
