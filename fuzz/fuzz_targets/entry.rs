@@ -10,39 +10,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::crypto::RustCrypto;
 use interbot::data::Quota;
 use interbot::internal::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
 use interbot::internal::protocol::data::{
     DataPolicy, MergeKind, Namespace, RemovalCutoff, SignedEntry, Value,
 };
 use interbot::{BotId, CommunityId, Identity, UnixMillis};
+use interbot_fuzz::crypto::AcceptAllCrypto;
 use libfuzzer_sys::fuzz_target;
-use zeroize::Zeroizing;
 
 const NOW: UnixMillis = UnixMillis(1_760_000_000_000);
-
-/// A crypto provider that accepts every signature, because the fuzzer cannot forge one.
-#[derive(Debug)]
-struct AcceptAllCrypto;
-
-impl CryptoProvider for AcceptAllCrypto {
-    fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        RustCrypto.ephemeral(secret)
-    }
-
-    fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        RustCrypto.signer(seed)
-    }
-
-    fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
-        true
-    }
-
-    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
-        RustCrypto.aead(suite, key)
-    }
-}
 
 /// Encodes the fields of `entry`, without the signature, independently of the library's encoder.
 fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {

@@ -8,6 +8,7 @@ use interbot::api::{
 use interbot::crypto::RustCrypto;
 use interbot::membership::Proof;
 use interbot::sim::Network;
+use interbot_testkit::vectors::unhex;
 
 use super::harness::*;
 
@@ -26,12 +27,6 @@ fn amendment() -> api::Propose {
 fn find(hosts: &mut Hosts, member: &str) -> Result<interbot::BotId, ErrorKind> {
     let member = hosts.call(ANN, api::GetMember::new(member));
     member.map(|member| member.id).map_err(|error| error.kind)
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    let byte =
-        |index| u8::from_str_radix(&text[index..][..2], 16).expect("the text is hexadecimal");
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 #[test]

@@ -116,8 +116,7 @@ fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
             .or(vector.get("bytes"))
             .and_then(Json::as_str)
             .expect("hex");
-        let byte = |index| u8::from_str_radix(&hex[index..index + 2], 16).expect("hex");
-        let bytes = (0..hex.len()).step_by(2).map(byte).collect();
+        let bytes = interbot_testkit::vectors::unhex(hex);
         is_message.then(|| (vector["name"].as_str().expect("a name").to_owned(), bytes))
     };
     all[list]

@@ -16,6 +16,7 @@ use interbot::link::{
     ChallengeCache, CloseCode, Link, LinkAction, LinkConfig, LinkInput, LinkKind,
 };
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
+use interbot_testkit::vectors::hex;
 
 use crate::link::TestLink;
 
@@ -177,12 +178,6 @@ impl Page {
             hex(hash)
         ));
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
 fn page() -> String {
