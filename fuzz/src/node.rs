@@ -1154,7 +1154,8 @@ impl Harness {
     fn finish(&mut self) {
         self.drain();
         self.wake();
-        // The node must dial every unconnected dial target again within an hour.
+        // The node must dial every unconnected dial target again. A peer can ask it to wait for up
+        // to an hour (L-58), so the limit of two hours leaves a margin.
         let (start, mut unconnected) = (self.now, self.dial_targets.clone());
         for _ in 0..256 {
             let linked: BTreeSet<BotId> = self.node.links().filter_map(|info| info.peer).collect();
