@@ -652,11 +652,19 @@ def test_lost_key_is_replaced(bots):
     lost.kill()
     if len(others) == 1:
         recover(others)
-    new = admit(others, "new")
-    for bot in *others, new:
+    shutil.rmtree(lost.name)
+    new = admit(others, lost.name)
+    voters = [*others, new]
+    for bot in voters:
         bot.expect_status(new, "voter")
-    decide([*others, new], f"remove {lost.id}")
-    assert set(others[0].members()) == {bot.id for bot in (*others, new)}
+
+    def names():
+        return {member["id"]: member["name"] for member in voters[0].json("members")}
+
+    assert not names()[new.id]
+    decide(voters, f"remove {lost.id}")
+    vote(voters[1:], voters[0].json(f"rename {lost.name} --member {new.id}")["proposal"])
+    until(lambda: names() == {bot.id: bot.name for bot in voters})
     expect_value([new], "tea", "hot")
 
 
