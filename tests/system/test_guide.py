@@ -477,6 +477,16 @@ def test_mistaken_deletion_is_undone(bots):
         until(lambda bot=bot: lore(bot) == good)
 
 
+@recipe("A secret was stored by mistake")
+def test_value_that_another_bot_has_deleted_survives_a_purge(bots):
+    ann, bob = bots[0], bots[-1]
+    bob.run("delete facts tea")
+    expect_value(bots, "tea", None)
+    for bot in bots:
+        bot.run(f"purge-history {ann.name}")
+        assert "hot" in bot.run("history facts tea")
+
+
 @recipe("back up", "The disk failed")
 def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
     hub, spokes = star(testbed, size, "learner")
