@@ -1,10 +1,10 @@
 //! A sans-IO implementation of a peer-to-peer protocol for communities of chat bots that have no
 //! central server or administrator.
 //!
-//! Members authenticate each other with a handshake that includes a reversed-string challenge, and
-//! monitor their links with keepalives. They learn each other's state through HEAD gossip,
-//! broadcast signed posts, replicate a key-value store with Merkle-tree data sync, call each
-//! other's commands, and admit and remove members by join/leave voting.
+//! Members authenticate each other with a SIGMA-I handshake, confirm its keys with a
+//! reversed-string challenge, and monitor their links with keepalives. They learn each other's
+//! state through HEAD gossip, broadcast signed posts, replicate a key-value store with Merkle-tree
+//! data sync, call each other's commands, and admit and remove members by join/leave voting.
 //!
 //! This crate contains only deterministic state machines: events go in and actions come out. It
 //! opens no sockets, reads no clock and starts no threads. The program that drives it, the *host*,
