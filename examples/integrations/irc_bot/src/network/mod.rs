@@ -197,7 +197,8 @@ impl<'a> Network<'a> {
             }
             (Response::RPL_WHOREPLY, [_, _, user, host, _, nick, ..])
             | (Response::RPL_WHOISUSER, [_, nick, user, host, ..]) => {
-                if !self.is_own(nick) && self.observe_user(&format!("{nick}!{user}@{host}"), None) {
+                let hostmask = format!("{nick}!{user}@{host}");
+                if !self.is_own(nick) && self.observe_user(&hostmask, None) {
                     self.handle_present_owner(nick);
                 }
             }
