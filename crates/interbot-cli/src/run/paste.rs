@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use interbot::api::ErrorKind;
+use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::timeout;
 
 use super::StartVerb;
@@ -33,52 +34,81 @@ pub(super) async fn resume_until_pasted(
     config: &Config,
     output: Output,
 ) -> Result<()> {
-    let input = read_input(output).shared();
-    // An input that ends without any text must not stop the bot.
-    let arrival = input.clone().then(async |text| {
-        if text.is_ok_and(|text| text.is_empty()) {
-            std::future::pending::<()>().await;
-        }
-    });
-    let arrival = arrival.shared();
+    let mut texts = read_texts(output);
+    let invitation = match timeout(RESUME_DELAY, texts.recv()).await {
+        Ok(Some(first)) => first?,
+        _ => match resume(verb, config, texts, output).await? {
+            Some(invitation) => invitation,
+            None => return Ok(()),
+        },
+    };
 
-    if timeout(RESUME_DELAY, arrival.clone()).await.is_err() {
-        match verb.start(config.clone(), None, output).await {
-            Ok((service, instance)) => {
-                output.warning(
-                    "no invitation has arrived, so this bot resumes in its stored community; \
-                     if it needs a new invitation, you can still paste one",
-                );
-                service.stop_on(arrival.clone()).serve(instance).await?;
-                if arrival.peek().is_none() {
-                    return Ok(());
-                }
-            }
-            // A first start that has failed leaves state without a community. The signal handlers
-            // are installed by now, so this wait must end on Ctrl-C itself.
-            Err(error) if error.kind == ErrorKind::NoCommunity => {
-                let signal = interbot_host::shutdown_signal().context("cannot handle signals")?;
-                tokio::select! {
-                    _ = input.clone() => {}
-                    () = signal => return Err(invalid("no invitation has arrived")),
-                }
-            }
-            Err(error) => return Err(error),
-        }
-    }
-
-    let invitation = checked_invitation(&input.await?)?;
     let (service, instance) = verb
         .start(config.clone(), Some(&invitation), output)
         .await?;
     service.serve(instance).await
 }
 
-/// Reads the first text on standard input, which is empty only if the input ends without any.
-async fn read_input(output: Output) -> Result<String> {
-    let is_blank = |line: &io::Result<String>| line.as_ref().is_ok_and(|it| it.trim().is_empty());
-    let read = move || read_pasted_invitation(io::stdin().lines().skip_while(is_blank), output);
-    let text = tokio::task::spawn_blocking(read).await;
-    text.map_err(io::Error::from)
-        .context("cannot read standard input")?
+/// Runs the bot in its stored community. Returns the invitation that has stopped it, if any.
+async fn resume(
+    verb: &StartVerb,
+    config: &Config,
+    mut texts: Receiver<Result<String>>,
+    output: Output,
+) -> Result<Option<String>> {
+    let pasted = async move {
+        loop {
+            match texts.recv().await? {
+                Ok(invitation) => return Some(invitation),
+                Err(error) => output.warning(&format!("{}; paste it again", error.message)),
+            }
+        }
+    };
+    let pasted = pasted.shared();
+
+    let (service, instance) = match verb.start(config.clone(), None, output).await {
+        // A first start that has failed leaves state without a community. The signal handlers are
+        // installed by now, so this wait must end on Ctrl-C itself.
+        Err(error) if error.kind == ErrorKind::NoCommunity => {
+            let missing = invalid("no invitation has arrived");
+            let signal = interbot_host::shutdown_signal().context("cannot handle signals")?;
+            return tokio::select! {
+                invitation = pasted => invitation.map(Some).ok_or(missing),
+                () = signal => Err(missing),
+            };
+        }
+        started => started?,
+    };
+    output.warning(
+        "no invitation has arrived, so this bot resumes in its stored community; \
+         if it needs a new invitation, you can still paste one",
+    );
+
+    // The end of the input does not stop the bot.
+    let arrival = pasted.clone().then(async |invitation| {
+        if invitation.is_none() {
+            std::future::pending::<()>().await;
+        }
+    });
+    service.stop_on(arrival).serve(instance).await?;
+    Ok(pasted.peek().cloned().flatten())
+}
+
+/// Reads texts from standard input, until one is an invitation or the input ends.
+fn read_texts(output: Output) -> Receiver<Result<String>> {
+    let (sender, receiver) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        let is_blank =
+            |line: &io::Result<String>| line.as_ref().is_ok_and(|it| it.trim().is_empty());
+        while let Ok(text) =
+            read_pasted_invitation(io::stdin().lines().skip_while(is_blank), output)
+        {
+            let invitation = checked_invitation(&text);
+            let is_last = invitation.is_ok();
+            if text.is_empty() || sender.blocking_send(invitation).is_err() || is_last {
+                break;
+            }
+        }
+    });
+    receiver
 }

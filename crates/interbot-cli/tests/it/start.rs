@@ -260,8 +260,10 @@ fn join_from_standard_input_resumes_until_an_invitation_arrives() {
     wait_until(|| !ann.run("members").contains("bob"));
     let process = join(Stdio::piped());
     wait_until(|| process.stdout().contains("Started"));
-    let invitation = ann.run("invite --role learner");
-    write!(process.child.stdin.as_ref().unwrap(), "\n{invitation}").unwrap();
+    let mut stdin = process.child.stdin.as_ref().unwrap();
+    write!(stdin, "\nls\n\n").unwrap();
+    wait_until(|| process.stderr().contains("paste it again"));
+    write!(stdin, "{}", ann.run("invite --role learner")).unwrap();
     wait_until(|| ann.run("proposals").contains("bob"));
 }
 
