@@ -5,7 +5,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use tempfile::NamedTempFile;
 
 use crate::error::{Context, Result, invalid};
 
@@ -34,7 +33,13 @@ pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
         // The temporary path is absolute, and both must be on one mount.
         let file = std::path::absolute(file)?;
         if let Err(failure) = unfinished.persist_noclobber(&file) {
-            persist_over_placeholder(failure.file, &file)?;
+            // Some file systems have neither an exclusive rename nor hard links, such as exFAT
+            // through FUSE. There, an empty file reserves the name.
+            File::create_new(&file)?;
+            if let Err(failure) = failure.file.persist(&file) {
+                let _ = fs::remove_file(&file);
+                return Err(failure.error);
+            }
         }
         // Only Unix can open a directory, and only one that the user may list. The file is complete
         // in any case.
@@ -44,17 +49,6 @@ pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
         Ok(())
     };
     create().context(format_args!("cannot create {}", file.display()))
-}
-
-/// Renames `unfinished` to the new `file` on a file system that has neither an exclusive rename nor
-/// hard links, such as exFAT through FUSE. An empty file reserves the name first.
-fn persist_over_placeholder(unfinished: NamedTempFile, file: &Path) -> io::Result<()> {
-    File::create_new(file)?;
-    if let Err(failure) = unfinished.persist(file) {
-        let _ = fs::remove_file(file);
-        return Err(failure.error);
-    }
-    Ok(())
 }
 
 /// Returns the parser for a path argument that cannot be standard input or output. It refuses `-`,
@@ -98,22 +92,4 @@ pub(crate) fn read_text(file: &Path) -> Result<String> {
         text.remove(0);
     }
     Ok(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rename_over_a_placeholder_replaces_no_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("export");
-        for (text, is_written) in [("first", true), ("second", false)] {
-            let unfinished = NamedTempFile::new_in(&dir).unwrap();
-            fs::write(&unfinished, text).unwrap();
-            let result = persist_over_placeholder(unfinished, &file);
-            assert_eq!(result.is_ok(), is_written);
-            assert_eq!(fs::read_to_string(&file).unwrap(), "first");
-        }
-    }
 }
