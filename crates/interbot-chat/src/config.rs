@@ -48,7 +48,7 @@ json_types! {
         /// the commands that can have the same effect, and `offers` those of all other members.
         ///
         /// Each item is one name without a prefix. A `log` event names any other, and each word in
-        /// it counts as a name. One that names no command, such as `*`, disables all.
+        /// it counts as a name. One that contains `*` disables all commands.
         #[serde(default)]
         pub disabled_commands: Vec<String>,
         /// If `true`, all commands except those for factoids and karma need the word `interbot` in
@@ -83,6 +83,7 @@ json_types! {
         ///
         /// On IRC and Matrix, a `log` event names an item that cannot be a channel, such as `tea`
         /// or `#tea,`. Factoids and karma are then off in all channels that are not listed.
+        /// Without `ping`, the item is logged when it first causes a refusal.
         #[serde(default)]
         pub separate_channels: Vec<String>,
         /// Thresholds and rate limits.

@@ -89,6 +89,8 @@ struct State {
     running_commands: [usize; 3],
     /// The parts of an invitation that an owner has sent so far.
     partial_invitation: String,
+    /// What the log has said about the malformed items of `config`.
+    malformed_items: Vec<String>,
     wake_output: Signal,
     wake_bans: Signal,
     wake_offers: Signal,
@@ -140,6 +142,7 @@ impl Chat {
             notices: notices::NoticeLimits::default(),
             running_commands: [0; 3],
             partial_invitation: String::new(),
+            malformed_items: Vec::new(),
             wake_output,
             wake_bans,
             wake_offers,
@@ -210,7 +213,7 @@ impl Chat {
             state.bans = None;
             state.wake_bans.raise();
             state.log_unusable_masks(&previous.owners);
-            state.log_malformed_items(Some(&previous));
+            state.log_malformed_items(None);
         }
         Ok(())
     }

@@ -17,15 +17,16 @@ const CHANNEL_PREFIXES: [char; 4] = ['#', '&', '+', '!'];
 
 impl Config {
     /// Returns `true` if `disabled_commands` has a name that `matches`. Each word of a malformed
-    /// item, such as `!learn forget`, counts as a name.
+    /// item, such as `!learn forget`, counts as a name, and `++` as `karma`.
     pub(crate) fn disables(&self, matches: impl Fn(&str) -> bool) -> bool {
         self.disabled_commands.iter().any(|item| {
-            let item = item.to_lowercase();
+            let item = item.to_lowercase().replace("++", " karma ");
             let mut words = item.split(|c: char| !c.is_alphanumeric() && !"-_".contains(c));
             means_all(&item) || words.any(|word| matches(word.trim_start_matches(['-', '_'])))
         })
     }
 
+    /// Returns a line for the log about each malformed item of `disabled_commands`.
     fn malformed_commands(&self) -> impl Iterator<Item = String> {
         self.disabled_commands.iter().filter_map(|item| {
             let disabled = if means_all(item) {
@@ -42,10 +43,11 @@ impl Config {
         })
     }
 
-    /// `channel` is the one in use, if any.
+    /// Does the same for `separate_channels`. `channel` is that of the present message, if any.
     fn malformed_channels(&self, channel: Option<&str>) -> impl Iterator<Item = String> {
         // Other platforms have channels with any name, and their integrations often keep the
-        // default protocol. So this needs a further sign of IRC or Matrix.
+        // default protocol. So the items are checked only with `ping`, which is for IRC, or if
+        // `channel` has the form of IRC or Matrix.
         let has_prefix = channel.is_some_and(|name| name.starts_with(['#', '&', '!']));
         let is_checked = self.protocol != Protocol::Other && (self.ping || has_prefix);
 
@@ -63,29 +65,26 @@ impl Config {
             )
         })
     }
-
-    fn malformed_items(&self) -> impl Iterator<Item = String> {
-        self.malformed_commands()
-            .chain(self.malformed_channels(None))
-    }
 }
 
-/// Returns `true` for an item that does not name the commands that it means, such as `*`.
+/// Returns `true` if an item of `disabled_commands` is the command word, or has a wildcard.
 fn means_all(item: &str) -> bool {
-    item.eq_ignore_ascii_case(WORD) || item.contains('*') || item.contains("++")
+    item.eq_ignore_ascii_case(WORD) || item.contains('*')
 }
 
 impl State {
-    /// Names each malformed item, unless the `previous` settings had it too.
-    pub(super) fn log_malformed_items(&mut self, previous: Option<&Config>) {
-        let known: Vec<_> = previous
-            .iter()
-            .flat_map(|it| it.malformed_items())
+    /// Names each item that is newly found to be malformed.
+    pub(super) fn log_malformed_items(&mut self, channel: Option<&str>) {
+        let commands = self.config.malformed_commands();
+        let texts: Vec<_> = commands
+            .chain(self.config.malformed_channels(channel))
             .collect();
-        let config = self.config.clone();
-        for text in config.malformed_items().filter(|it| !known.contains(it)) {
-            self.emit(Event::Log { text });
+        for text in &texts {
+            if !self.malformed_items.contains(text) {
+                self.emit(Event::Log { text: text.clone() });
+            }
         }
+        self.malformed_items = texts;
     }
 }
 
@@ -95,15 +94,13 @@ impl Chat {
     pub(super) fn check_separate_channels(&self, message: &Message) -> Result<(), Error> {
         let mut state = self.state();
         let channel = message.channel.as_deref();
-        if channel.is_none() || state.config.separate_channel(message).is_some() {
+        let is_common = channel.is_some() && state.config.separate_channel(message).is_none();
+        if !is_common || state.config.malformed_channels(channel).next().is_none() {
             return Ok(());
         }
-        let Some(text) = state.config.malformed_channels(channel).next() else {
-            return Ok(());
-        };
 
         // The item may name a secret channel, so only the log has it.
-        state.emit(Event::Log { text });
+        state.log_malformed_items(channel);
         let message = "factoids and karma are off here, because a setting of this bot is malformed";
         Err(Error::new(ErrorKind::PermissionDenied, message).with_hint("its log has the details"))
     }

@@ -455,7 +455,7 @@ fn malformed_separate_channel_is_logged_and_publishes_nothing() {
             }
             let is_published = bots[0].ask("bob", "what tea").await == "tea = hot";
             assert_eq!(is_published, expected != off, "{item}");
-            assert_eq!(bots[0].times_logged(item) > 0, expected == off, "{item}");
+            assert_eq!(bots[0].times_logged(item), usize::from(expected == off));
         });
     }
 }

@@ -269,7 +269,7 @@ fn permission_on_a_command_covers_its_spellings_and_equivalents() {
         for (item, times_logged, what) in [
             ("Learn", 0, "factoids what whatis"),
             ("forget,!learn", 1, "factoids what whatis"),
-            ("interbot -learn", 1, "factoids what whatis"),
+            ("interbot -learn name++", 1, "factoids what whatis"),
             ("*", 1, ""),
         ] {
             bot.reconfigure(|config| config.disabled_commands = vec![item.into()]);
