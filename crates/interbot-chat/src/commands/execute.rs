@@ -298,7 +298,7 @@ async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Err
         let text = match total {
             _ if !query.is_empty() => "No shared ban matches that.",
             0 => "There are no shared bans.",
-            _ => "Each shared ban is for one channel, and is listed only there.",
+            _ => "No shared ban applies here. A channel's own bans are listed only there.",
         };
         return Ok(text.into());
     }

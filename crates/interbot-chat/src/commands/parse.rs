@@ -100,7 +100,7 @@ impl Command {
             | Self::Offers
             | Self::Community(Status | Health | Members | Proposals | Rules | Invitations) => false,
 
-            // An owner's command acts in the name of one bot, so each of the owner's bots runs it.
+            // Each bot casts its own vote or endorsement, so all bots of an owner must run these.
             Self::Ban { .. }
             | Self::Unban { .. }
             | Self::Community(Invite(_) | Revoke(_) | Vote(..) | Propose(..) | Withdraw(_))
