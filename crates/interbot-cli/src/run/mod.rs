@@ -61,8 +61,7 @@ pub(crate) enum StartVerb {
     /// Join a community with an invitation, and run the bot
     ///
     /// If the data directory holds another community, the bot resumes in that one; `interbot
-    /// migrate` moves it. With `-`, a bot that has a community resumes in it until an invitation
-    /// arrives. The network options are saved in config.toml, unless that file exists.
+    /// migrate` moves it. The network options are saved in config.toml, unless that file exists.
     Join {
         /// The invitation, @FILE, or - for standard input. Other users of this computer can see
         /// arguments, so prefer the last two

@@ -1,4 +1,4 @@
-//! `join -` in a data directory that has stored state.
+//! `join -` in a container whose data directory has stored state.
 //!
 //! A container repeats its command at every restart, when nobody is there to paste an invitation.
 //! But the stored state cannot show that none is needed, because the bot may have been removed
@@ -21,11 +21,20 @@ use crate::output::Output;
 /// How long the bot waits before it resumes, so that an invitation in a pipe needs only one start.
 const RESUME_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns `true` if `verb` is `join -`, and the bot has stored state.
+/// Returns `true` if `verb` is `join -` as the command of a container, and the bot has stored state.
+///
+/// Elsewhere the bot waits. An owner may be about to paste an invitation that replaces an earlier
+/// application, which could be accepted if the bot resumed.
 pub(super) fn may_resume(verb: &StartVerb, config: &Config) -> bool {
     let is_pasting = matches!(verb, StartVerb::Join { invitation, .. } if invitation == "-");
+    // A container's command is process 1, which has the parent 0, or else the child of its init.
+    #[cfg(unix)]
+    let is_contained = std::os::unix::process::parent_id() <= 1;
+    #[cfg(not(unix))]
+    let is_contained = false;
+
     // With `--rpc`, a running bot needs standard input for the requests.
-    is_pasting && !verb.is_rpc() && config.data_dir.join("state").exists()
+    is_pasting && is_contained && !verb.is_rpc() && config.data_dir.join("state").exists()
 }
 
 /// Runs the bot in its stored community, and with the invitation once standard input has one.

@@ -241,11 +241,20 @@ fn wrapped_invitation_is_read_from_standard_input() {
 }
 
 #[test]
-fn join_from_standard_input_resumes_until_an_invitation_arrives() {
+#[ignore = "needs a PID namespace; .ci/run runs it"]
+fn privileged_container_resumes_until_an_invitation_is_pasted() {
     let ann = TestBot::create("ann");
     let mut bob = ann.admit("bob", "learner");
     bob.stop();
-    let join = |stdin| Process::spawn(bob.command("join - --no-listen").stdin(stdin));
+    bob.fails("join - --no-listen", 2, "invalid invitation");
+
+    // `timeout` stands for the container's init process.
+    let join = |stdin| {
+        let mut command = isolated("unshare", &bob.path(""));
+        command.args(["--pid", "--fork", "--kill-child", "timeout", "1h", PROGRAM]);
+        command.args(["-d", "bot", "join", "-", "--no-listen"]);
+        Process::spawn(command.stdin(stdin))
+    };
 
     // A restarted container has an input that is closed, or open and silent.
     for stdin in [Stdio::null(), Stdio::piped()] {
