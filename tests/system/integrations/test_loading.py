@@ -50,7 +50,7 @@ def test_user_who_may_not_learn_cannot_change_a_factoid(server, kind):
 MISTAKES = [
     ("limnoria", {"plugins.Interbot.separateChannels": "#tea, #staff"}, 'has "#tea,"'),
     ("sopel", 'separate_channels = "*"', "separate_channels has"),
-    ("sopel", "separate_channels =\n  #staff\n  #tea", "double quotes around #tea"),
+    ("sopel", "separate_channels =\n#staff\n  #tea # private", "double quotes around #tea"),
     ("sopel", "admin_commands = forget !Learn", "admin_commands has"),
     ("eggdrop", 'set interbot(separate-channels) {"#tea", "#staff"}', "separate_channels has"),
     ("eggdrop", "set interbot(flags) {!learn n}", "interbot(flags) has {!learn n}"),
