@@ -12,9 +12,6 @@ use crate::commands::WORD;
 use crate::config::{Config, Protocol};
 use crate::message::{Event, Message};
 
-/// The characters with which the name of a channel starts, on IRC and Matrix.
-const CHANNEL_PREFIXES: [char; 4] = ['#', '&', '+', '!'];
-
 impl Config {
     /// Returns `true` if `disabled_commands` has a name that `matches`. Each word of a malformed
     /// item, such as `!learn forget`, counts as a name, and `++` as `karma`.
@@ -51,17 +48,24 @@ impl Config {
         let has_prefix = channel.is_some_and(|name| name.starts_with(['#', '&', '!']));
         let is_checked = self.protocol != Protocol::Other && (self.ping || has_prefix);
 
-        let is_well_formed = |item: &str| {
+        // An alias, such as `#tea:example.org`, does not match the id of its room.
+        let has_room_id = channel.is_some_and(|name| name.starts_with('!'));
+        let (prefixes, form) = match self.protocol {
+            Protocol::Matrix if has_room_id => (&['!'][..], "room id, which starts with !"),
+            _ => (&['#', '&', '+', '!'][..], "channel, such as #tea"),
+        };
+
+        let is_well_formed = move |item: &str| {
             let is_one_name = !item.contains(|c: char| c == ',' || c.is_whitespace());
-            matches!(item, "" | "*") || (item.starts_with(CHANNEL_PREFIXES) && is_one_name)
+            matches!(item, "" | "*") || (item.starts_with(prefixes) && is_one_name)
         };
         let items = self.separate_channels.iter();
         let malformed = items.filter(move |item| is_checked && !is_well_formed(item));
-        malformed.map(|item| {
+        malformed.map(move |item| {
             format!(
-                "separate_channels has {item:?}, but each item must be one channel, such as #tea, \
-                 or a bare *; until it is corrected, factoids and karma are off in the channels \
-                 that are not listed correctly"
+                "separate_channels has {item:?}, but each item must be one {form}, or a bare *; \
+                 until it is corrected, factoids and karma are off in the channels that are not \
+                 listed correctly"
             )
         })
     }

@@ -439,15 +439,21 @@ fn malformed_separate_channel_is_logged_and_publishes_nothing() {
         ("#hush #staff", "#hush", off),
         ("hush", "#hush", off),
         ("\"*\"", "#hush", off),
+        ("#hush:example.org", "!hush:example.org", off),
         ("#hush", "#tea", "`tea`"),
         ("!hush:example.org", "!tea:example.org", "`tea`"),
         ("Staff, private", "general", "`tea`"),
     ] {
         Sim::run(1, async |sim| {
             let bots = community(&sim, ["teabot"]).await;
-            bots[0].reconfigure(|it| it.separate_channels = vec![item.into(), "#rust".into()]);
+            bots[0].reconfigure(|config| {
+                config.separate_channels = vec![item.into(), "!rust".into()];
+                if channel.contains(':') {
+                    config.protocol = interbot_chat::Protocol::Matrix;
+                }
+            });
             for text in ["!learn tea = hot", "tea++"] {
-                for (channel, expected) in [(channel, expected), ("#rust", "`tea`")] {
+                for (channel, expected) in [(channel, expected), ("!rust", "`tea`")] {
                     let message = Message::in_channel(channel, "ann", text);
                     let lines = broadcast(&sim, &bots, message, seconds(8)).await;
                     assert_contains(&lines[0].text, expected);
