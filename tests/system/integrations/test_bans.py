@@ -17,6 +17,8 @@ pytestmark = pytest.mark.integrations
 DAY_MS = 86_400_000
 # The capacity of a ban list in ngIRCd.
 MAX_BANS = 50
+# The seconds in which eggdrop has fetched the bans and the users of a channel that it has joined.
+CHANNEL_LOADING_TIME = 20
 
 
 class Voters:
@@ -107,6 +109,60 @@ def test_bans_are_followed_after_a_bouncers_reconnection(testbed, server, kind, 
     until(lambda: ann.bans() == {lost, ended})
     voters.unban(ended)
     until(lambda: ann.bans() == {lost})
+
+
+def start_eggdrop_behind_a_bouncer(server, script=""):
+    start_bouncer(server)
+    login = with_password(server, "eggdrop", {})["more"]
+    start_as_operator(server, "eggdrop", more=f"{login}\n{script}")
+
+
+def test_operators_ban_outlasts_a_shared_one_after_a_bouncers_reconnection(testbed, server):
+    ann, voters = server.ann, Voters(testbed)
+    manual, shared = "*!*@manual.example", "*!*@shared.example"
+    ann.send(f"MODE {CHANNEL} +b {manual}")
+    voters.ban(manual)
+    voters.ban(shared)
+    start_eggdrop_behind_a_bouncer(server)
+    until(lambda: ann.bans() == {manual, shared})
+    time.sleep(QUIET_PERIOD)
+
+    # The bot is an operator again before it has the ban list, as with ChanServ.
+    since = len(ann.lines)
+    server.operator().run("KILL bot :bye")
+    ann.expect(since, nick="bot", command="JOIN")
+    ann.send(f"MODE {CHANNEL} +o bot")
+    time.sleep(CHANNEL_LOADING_TIME)
+
+    voters.unban(manual)
+    voters.unban(shared)
+    until(lambda: shared not in ann.bans())
+    time.sleep(QUIET_PERIOD)
+    assert ann.bans() == {manual}
+
+
+def test_ended_ban_is_not_set_again_after_a_bouncers_reconnection(testbed):
+    server, voters = InspIrcd(testbed), Voters(testbed)
+    ann, mask = server.ann, "*!*@127.0.0.2"
+    voters.ban(mask)
+    start_eggdrop_behind_a_bouncer(server, f"channel set {CHANNEL} +enforcebans")
+    until(lambda: ann.bans() == {mask})
+    time.sleep(QUIET_PERIOD)
+
+    since = len(ann.lines)
+    server.operator().run("KILL bot :bye")
+    ann.run(f"MODE {CHANNEL} -b {mask}")
+    ann.expect(since, nick="bot", command="JOIN")
+    time.sleep(CHANNEL_LOADING_TIME)
+
+    # The ban ends before the bot is an operator again.
+    voters.unban(mask)
+    ann.expect(since, "has ended")
+    server.user("joe", host="127.0.0.2")
+    ann.send(f"MODE {CHANNEL} +o bot")
+    time.sleep(2 * QUIET_PERIOD)
+    assert not ann.find(since, nick="bot", command="MODE")
+    assert not ann.find(command="KICK")
 
 
 @pytest.mark.parametrize("kind", KINDS)
