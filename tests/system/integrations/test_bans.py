@@ -165,6 +165,28 @@ def test_ended_ban_is_not_set_again_after_a_bouncers_reconnection(testbed):
     assert not ann.find(command="KICK")
 
 
+def test_ban_that_ends_while_a_bouncer_has_no_server_is_removed(testbed, server):
+    ann, voters, mask = server.ann, Voters(testbed), "*!*@spam.example"
+    script = """
+        bind msg n outage outage
+        proc outage {args} {
+            putnow "PRIVMSG *status :disconnect"
+            utimer 15 { putnow "PRIVMSG *status :connect" }
+        }
+    """
+    voters.ban(mask)
+    start_eggdrop_behind_a_bouncer(server, script)
+    until(lambda: ann.bans() == {mask})
+    time.sleep(QUIET_PERIOD)
+
+    since = ann.say("bot", "outage")
+    ann.expect(since, nick="bot", command="QUIT")
+    voters.unban(mask)
+    ann.expect(since, nick="bot", command="JOIN")
+    ann.send(f"MODE {CHANNEL} +o bot")
+    until(lambda: not ann.bans())
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_full_ban_list_is_reported_and_filled_when_there_is_room(testbed, server, kind):
     ann, voters = server.ann, Voters(testbed)
