@@ -15,7 +15,10 @@ struct PaddedStore {
 
 impl PaddedStore {
     fn new(numbers: Range<u64>, payload_len: usize) -> Self {
-        let entries = numbers.map(|number| entry(number, payload_len as u64));
+        Self::of(numbers.map(|number| entry(number, payload_len as u64)))
+    }
+
+    fn of(entries: impl Iterator<Item = TreeEntry>) -> Self {
         Self {
             tree: Tree::build(SEED, entries.collect()),
             withheld: None,
@@ -92,6 +95,32 @@ fn longest_upload_is_passed_on_with_all_other_entries() {
     let mut newcomer = PaddedStore::new(0..0, 0);
     assert_eq!(sync(&mut newcomer, &mut server), Ok(SyncOutcome::Converged));
     assert_eq!(newcomer.tree.len(), 1_001);
+}
+
+#[test]
+fn store_that_lacks_half_of_many_long_entries_needs_one_session() {
+    let mut local = PaddedStore::of((0..3_000).step_by(2).map(|number| entry(number, 9_000)));
+    let mut remote = PaddedStore::new(0..3_000, 9_000);
+    assert_eq!(sync(&mut local, &mut remote), Ok(SyncOutcome::Converged));
+    assert_eq!(local.tree.len(), 3_000);
+}
+
+#[test]
+fn long_entries_with_consecutive_keys_need_one_session() {
+    let row = |number: u64| {
+        let mut key = TreeKey([0; 32]);
+        key.0[24..].copy_from_slice(&number.to_be_bytes());
+        TreeEntry {
+            key,
+            ..entry(number, 5_000)
+        }
+    };
+    for known in [0, 100] {
+        let mut local = PaddedStore::of((0..known).map(row));
+        let mut remote = PaddedStore::of((0..300).map(row));
+        assert_eq!(sync(&mut local, &mut remote), Ok(SyncOutcome::Converged));
+        assert_eq!(local.tree.len(), 300);
+    }
 }
 
 #[test]
