@@ -61,6 +61,11 @@ impl TestStore {
         }
     }
 
+    /// Returns `true` if the tree has `entry` or a newer version of it.
+    fn covers(&self, entry: &TreeEntry) -> bool {
+        self.tree.get(&entry.key).is_some_and(|own| own >= *entry)
+    }
+
     fn entries(&self) -> Vec<TreeEntry> {
         self.tree.iter().collect()
     }
@@ -114,20 +119,21 @@ fn run_session(
     responder: &mut TestStore,
     diff_estimate: u32,
 ) -> (SyncOutcome, Cost) {
+    run_session_with(initiator, responder, diff_estimate, |_, _| {})
+}
+
+/// Like [`run_session`], but calls `meanwhile` with the initiator's and the responder's store in
+/// each round trip, while the responses are under way.
+fn run_session_with(
+    initiator: &mut TestStore,
+    responder: &mut TestStore,
+    diff_estimate: u32,
+    mut meanwhile: impl FnMut(&mut TestStore, &mut TestStore),
+) -> (SyncOutcome, Cost) {
     let mut session = Initiator::default();
     let mut outbound = Vec::new();
     session.start(initiator, diff_estimate, &mut outbound);
-    finish_session(&mut session, initiator, responder, outbound)
-}
 
-/// Runs an already started test sync session until it ends, first delivering the requests in
-/// `outbound`.
-fn finish_session(
-    session: &mut Initiator,
-    initiator: &mut TestStore,
-    responder: &mut TestStore,
-    mut outbound: Vec<Bytes>,
-) -> (SyncOutcome, Cost) {
     let mut cost = Cost::default();
     for _ in 0..1_000 {
         cost.round_trips += 1;
@@ -145,6 +151,7 @@ fn finish_session(
             let uploaded = serve(responder, &request, &mut inbound).expect("request is valid");
             responder.merge(uploaded);
         }
+        meanwhile(initiator, responder);
         for response in inbound {
             assert!(response.len() <= MAX_SYNC_MESSAGE_LEN);
             cost.response_bytes += response.len();

@@ -202,6 +202,18 @@ fn sync_session_catches_up_despite_concurrent_writes() {
     assert_converges(&mut initiator, &mut responder, 0);
 }
 
+#[test]
+fn sync_session_converges_after_one_local_write() {
+    let mut initiator = TestStore::new((0..10).map(|number| entry(number, 1)));
+    let mut responder = initiator.clone();
+    // Only the first insertion changes the tree.
+    let (outcome, _) = run_session_with(&mut initiator, &mut responder, 0, |initiator, _| {
+        initiator.tree.insert(entry(10, 1));
+    });
+    assert_eq!(outcome, SyncOutcome::Converged);
+    assert_eq!(initiator.entries(), responder.entries());
+}
+
 /// Generates Merkle tree entries for property tests from only a few key prefixes and hash values,
 /// so that they collide in IBLT sketches.
 fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
@@ -219,8 +231,8 @@ fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
     })
 }
 
-fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
-    let extras = || prop::collection::vec(colliding_entry(), 0..120);
+fn store_pairs(max_extras: usize) -> impl Strategy<Value = (TestStore, TestStore)> {
+    let extras = || prop::collection::vec(colliding_entry(), 0..max_extras);
     // Both stores get the common entries, and each gets some of its own.
     (0..600_u64, extras(), extras(), extras()).prop_map(|(common, both, local, remote)| {
         let common = (0..common).map(|number| entry(number, 1)).chain(both);
@@ -230,14 +242,60 @@ fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
     })
 }
 
+/// Generates an entry for the initiator to write in each round trip, and sometimes one for the
+/// responder. The writes end early, or outlast most sessions.
+fn concurrent_writes() -> impl Strategy<Value = Vec<(TreeEntry, Option<TreeEntry>)>> {
+    let write = || (0..1_000_u64, 2..200_u64).prop_map(|(number, version)| entry(number, version));
+    let round_trips = |count| prop::collection::vec((write(), prop::option::of(write())), count);
+    prop_oneof![round_trips(0..6), round_trips(6..60)]
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn outcome_is_true_although_both_trees_are_written_during_the_session(
+        (mut initiator, mut responder) in prop_oneof![store_pairs(3), store_pairs(120)],
+        diff_estimate in prop_oneof![Just(0), 0..200_u32],
+        writes in concurrent_writes(),
+    ) {
+        let initial = [initiator.entries(), responder.entries()].concat();
+        // The responder's root in each round trip, as of its responses.
+        let mut described = Vec::new();
+        let mut remaining = writes.iter();
+        let write = |initiator: &mut TestStore, responder: &mut TestStore| {
+            described.push(responder.tree.root());
+            if let Some(&(local, remote)) = remaining.next() {
+                initiator.tree.insert(local);
+                if let Some(remote) = remote {
+                    responder.tree.insert(remote);
+                }
+            }
+        };
+        let (outcome, _) = run_session_with(&mut initiator, &mut responder, diff_estimate, write);
+
+        if outcome == SyncOutcome::Converged {
+            prop_assert!(described.contains(&initiator.tree.root()));
+        } else {
+            // Nothing is rejected, so only writes can keep the trees apart. A pass takes at least
+            // one round trip, and two quiet passes suffice.
+            prop_assert_eq!(outcome, SyncOutcome::Diverged);
+            prop_assert!(writes.len() >= 6);
+            prop_assert_ne!(described.last(), Some(&initiator.tree.root()));
+        }
+
+        // Whatever the outcome, both sides have received what they lacked at the start.
+        for entry in &initial {
+            prop_assert!(initiator.covers(entry), "the initiator lacks {entry:?}");
+            prop_assert!(responder.covers(entry), "the responder lacks {entry:?}");
+        }
+    }
 
     /// Tests that even after an interrupted sync session with concurrent writes, one further
     /// session in each direction leaves both trees with the newest version of every key.
     #[test]
     fn syncing_in_both_directions_makes_any_two_merkle_trees_equal(
-        (mut initiator, mut responder) in store_pairs(),
+        (mut initiator, mut responder) in store_pairs(120),
         diff_estimate in 0..200_u32,
         events in prop::collection::vec((0..8_u8, colliding_entry()), 0..40),
     ) {
