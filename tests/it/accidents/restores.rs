@@ -161,6 +161,31 @@ fn sole_voter_that_rejoins_with_its_key_waits_for_all_members() {
 }
 
 #[test]
+fn sole_voter_that_rejoins_with_its_first_invitation_waits_for_all_members() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let cleo = admit(&sim, "cleo", &ann).await;
+        let invitation = ann.invite_as(InvitedRole::Voter).await.unwrap();
+        let bob = sim.join("bob", &invitation).await;
+        sim.sleep(MINUTE).await;
+        ann.resign().await.unwrap();
+        sim.settle().await;
+
+        // Cleo may have a block of Bob's that Ann lacks.
+        sim.stop(&cleo).await;
+        sim.crash(&bob);
+        sim.with_network(|net| net.replace_disk(net.bots().last().unwrap(), true));
+        let bob = sim.join("bob", &invitation).await;
+        sim.sleep(MINUTE).await;
+        assert!(paused(&bob).await.unwrap().contains("\"cleo\""));
+
+        sim.restart(&cleo).await;
+        sim.settle().await;
+        assert_eq!(paused(&bob).await, None);
+    });
+}
+
+#[test]
 fn restore_revokes_unused_invitations() {
     Sim::run(1, async |sim| {
         let [ann, _] = sim.community(["ann", "bob"]).await;
