@@ -234,6 +234,14 @@ fn mark_of_a_restore_is_deleted_once_the_store_is_synchronised() {
 }
 
 #[test]
+fn mark_of_a_restore_is_written_in_case_the_host_has_not_stored_it() {
+    let mark = (DATA_RESTORED_KEY.into(), "x".into());
+    let crypto = Arc::new(InsecureCrypto);
+    let (mut store, _) = EntryStore::restore(crypto, identity(1), community(), T0, [mark]);
+    assert!(disk_of(&mut store).restart(T0, everyone()).is_restored());
+}
+
+#[test]
 fn running_time_is_stored_hourly_if_there_are_spare_entries() {
     let mut store = store(1);
     run_for_days(&mut store, 1, T0);
