@@ -62,6 +62,16 @@ fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
 }
 
 #[test]
+fn large_posts_wait_only_until_earlier_ones_are_written() {
+    let mut hosts = Hosts::fixed(2);
+    for length in [20_000, 50_000].repeat(20) {
+        hosts.send(ANN, publish("", json(&"x".repeat(length))));
+    }
+    // The path has no latency, so no time needs to pass.
+    assert_eq!(hosts.unanswered(ANN), 0);
+}
+
+#[test]
 fn post_right_after_start_waits_at_most_five_seconds_for_a_link() {
     let mut hosts = Hosts::fixed(2);
     hosts.crash(BOB);
