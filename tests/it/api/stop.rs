@@ -138,6 +138,31 @@ fn immediate_shutdown_fails_held_requests() {
 }
 
 #[test]
+fn repeated_shutdown_does_not_keep_the_node_from_stopping() {
+    let mut hosts = Hosts::pair();
+    hosts.net.set_disk_latency(SECOND);
+    for _ in 0..10 {
+        hosts.net.inject(at(ANN), Input::ShutDown);
+        hosts.run(SECOND / 2);
+    }
+    assert!(hosts.has_stopped(ANN));
+}
+
+#[test]
+fn shutdown_during_the_last_write_does_not_hide_a_lost_post() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.net.partition(&[&[at(ANN)]]);
+    hosts.ok(ANN, publish("", json("lost")));
+    hosts.net.set_disk_stalled(at(ANN), true);
+    let stop = hosts.send(ANN, api::Stop::new());
+    hosts.run(6 * SECOND);
+
+    hosts.net.inject(at(ANN), Input::ShutDown);
+    hosts.net.set_disk_stalled(at(ANN), false);
+    assert_eq!(hosts.failure(ANN, stop), Some(ErrorKind::Unavailable));
+}
+
+#[test]
 fn stop_turns_uncommitted_submission_into_pending_receipt() {
     let mut hosts = Hosts::pair();
     hosts.net.set_disk_stalled(at(BOB), true);
