@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use interbot::api::{Json, Put};
 use interbot::crypto::RustCrypto;
 use interbot::sim::{Attack, Fault, Network, Sim};
 
@@ -63,6 +64,18 @@ fn assert_same(expected: &str, actual: &str) {
         assert_eq!(expected, actual, "line {}", index + 1);
     }
     assert_eq!(expected.len(), actual.len());
+}
+
+#[test]
+fn transcript_depends_on_the_stored_values() {
+    let [tea, rum] = ["tea", "rum"].map(|drink| {
+        let mut net = Network::new(1);
+        let bot = net.open_fixed("determinism", 1, |_| {})[0];
+        let value = Json::encode(drink).expect("a string is JSON");
+        assert!(net.call(bot, Put::new("facts", "drink", value)).is_ok());
+        net.transcript()
+    });
+    assert_ne!(tea, rum);
 }
 
 #[test]
