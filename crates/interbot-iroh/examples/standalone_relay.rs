@@ -21,12 +21,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: standalone_relay IP:PORT CERTIFICATE.pem KEY.pem".into());
     };
     let address: SocketAddr = address.parse()?;
-    let chain = CertificateDer::pem_file_iter(chain)?.collect::<Result<_, _>>()?;
+
+    // The parser's errors can quote the private key, which may be in both files.
+    let chain = CertificateDer::pem_slice_iter(&std::fs::read(chain)?)
+        .collect::<Result<_, _>>()
+        .map_err(|_| format!("{chain}: no certificate in PEM format"))?;
+    let key = PrivateKeyDer::from_pem_slice(&std::fs::read(key)?)
+        .map_err(|_| format!("{key}: no private key in PEM format"))?;
     let server_config =
         rustls::ServerConfig::builder_with_provider(iroh_relay::tls::default_provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
-            .with_single_cert(chain, PrivateKeyDer::from_pem_file(key)?)?;
+            .with_single_cert(chain, key)?;
 
     // The server always has a port for plain HTTP, which bots do not use.
     let mut relay = RelayConfig::new((Ipv4Addr::LOCALHOST, 0));

@@ -268,6 +268,26 @@ fn standard_input_and_default_certificate_of_server_are_refused() {
 }
 
 #[test]
+fn error_about_a_malformed_tls_key_does_not_quote_it() {
+    let directory = temp_directory("malformed-key");
+    drop(Program::server(&directory));
+    let key = directory.join("server.pem.key");
+    let one_line = std::fs::read_to_string(&key).unwrap().replace('\n', " ");
+    std::fs::write(key, one_line).unwrap();
+
+    let output = Command::new(PROGRAM)
+        .args("--serve 127.0.0.1:0 --key server.key --ca server.pem".split(' '))
+        .current_dir(&directory)
+        .output();
+    let error = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(
+        error.ends_with("server.pem.key: no private key\n"),
+        "{error}"
+    );
+    std::fs::remove_dir_all(&directory).unwrap();
+}
+
+#[test]
 fn cut_from_the_records_is_reported() {
     let directory = temp_directory("cut");
     let (_server, url) = Program::server(&directory);
