@@ -286,6 +286,16 @@ fn wrong_server_password_is_reported() {
 }
 
 #[test]
+fn error_in_the_settings_names_the_line_but_not_the_password() {
+    for slip in ["= hunter4711", "= 'hunter4711", ": 'hunter4711'", "= 4711"] {
+        let mut bot = Bot::start(&format!("nickserv_password {slip}\n{OWNERS}"));
+        let output: String = bot.log().collect();
+        let (_, message) = output.split_once("irc_bot.toml:7: ").expect(&output);
+        assert!(!message.contains("4711"), "{message}");
+    }
+}
+
+#[test]
 fn owner_without_host_is_rejected() {
     for (owners, expected) in [
         ("[]", "add your account"),
