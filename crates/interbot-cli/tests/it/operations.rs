@@ -93,6 +93,15 @@ fn doctor_finds_readable_key_lost_quorum_and_stopped_bot() {
 }
 
 #[test]
+fn doctor_does_not_call_readable_files_private() {
+    let ann = TestBot::create("ann");
+    fs::set_permissions(ann.path("bot"), PermissionsExt::from_mode(0o755)).unwrap();
+    let report = String::from_utf8(ann.command("doctor").output().unwrap().stdout).unwrap();
+    let claim = "other users can neither open the key nor write to the directory";
+    assert!(report.contains(claim), "{report}");
+}
+
+#[test]
 fn systemd_unit_grants_a_capability_only_for_a_privileged_port() {
     let bot = TestBot::new();
     bot.run("-d state keygen");
