@@ -177,6 +177,8 @@ LOST_BEFORE_DELETION = DELETED | REPLICATED | exited("a", 5, -9)
 OWN_PUT_DELETED = (
     OLD_VALUE | restored("b") | REPLICATED | added(request("delete", 10, "b", key="k", result=True))
 )
+# `a` deletes the key before `b` puts it, but while the clock of `a` may be fast.
+EARLY_DELETION = OLD_VALUE | added(request("delete", 2, key="k", result=True))
 MISSING_AT_START = (
     added(request("put", 50, key="new", value=value(50)), event("snapshot", 71, scanned={}))
     | exited("a", 69, -9)
@@ -217,6 +219,8 @@ PLANTED = [
     ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED | exited("a", 45, -9)),
     ("last_write_wins", OWN_PUT_DELETED),
     ("last_write_wins", OLD_VALUE | clock(HOUR, 0, 2)),
+    ("last_write_wins", EARLY_DELETION | clock(HOUR, 1.5, 2.5)),
+    ("last_write_wins", EARLY_DELETION | clock(HOUR, 1.5, 10) | removed("flood")),
     ("confirmed_put_survives", state({"k": None})),
     ("confirmed_put_survives", state({"lasting": None}) | clock(60 * DAY, 50, 70)),
     ("deleted_stays_deleted", DELETED | REPLICATED),
@@ -403,6 +407,9 @@ ALLOWED = {
     "write that a crash has lost outlasts a dropped deletion": LOST_BEFORE_DELETION,
     "late write outlasts a put whose author has dropped its deletion": (
         OWN_PUT_DELETED | changed("flood", bot="b")
+    ),
+    "late write outlasts a put that a redated and dropped deletion has replaced": (
+        EARLY_DELETION | clock(HOUR, 1.5, 10)
     ),
     "value looks expired to a fast clock": (
         added(request("get", 60, key="lasting")) | clock(60 * DAY, 50, 70)
