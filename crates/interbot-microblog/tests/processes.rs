@@ -272,18 +272,28 @@ fn error_about_a_malformed_tls_key_does_not_quote_it() {
     let directory = temp_directory("malformed-key");
     drop(Program::server(&directory));
     let key = directory.join("server.pem.key");
-    let one_line = std::fs::read_to_string(&key).unwrap().replace('\n', " ");
-    std::fs::write(key, one_line).unwrap();
+    let pem = std::fs::read_to_string(&key).unwrap();
+    std::fs::write(key, pem.replace('\n', " ")).unwrap();
+    // There is no `new.pem`, so the server creates it for this key, which has an empty line.
+    let (head, end) = pem.split_once("-----END").unwrap();
+    let spaced = format!("{head}\n-----END{end}");
+    std::fs::write(directory.join("new.pem.key"), spaced).unwrap();
 
-    let output = Command::new(PROGRAM)
-        .args("--serve 127.0.0.1:0 --key server.key --ca server.pem".split(' '))
-        .current_dir(&directory)
-        .output();
-    let error = String::from_utf8(output.unwrap().stderr).unwrap();
-    assert!(
-        error.ends_with("server.pem.key: no private key\n"),
-        "{error}"
-    );
+    let server = "--serve 127.0.0.1:0";
+    let peer = "--name ann --server https://localhost";
+    for (mode, certificate, cause) in [
+        (server, "server.pem", "no private key"),
+        (server, "new.pem", "no private key"),
+        (peer, "server.pem.key", "expected PEM with its line breaks"),
+    ] {
+        let output = Command::new(PROGRAM)
+            .args(mode.split(' '))
+            .args(["--key", "server.key", "--ca", certificate])
+            .current_dir(&directory)
+            .output();
+        let error = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert!(error.contains(&format!(".pem.key: {cause}\n")), "{error}");
+    }
     std::fs::remove_dir_all(&directory).unwrap();
 }
 

@@ -47,9 +47,11 @@ impl Https {
             let message = format!("cannot load certificates from {}: {error}", ca.display());
             failure(message, "pass the server's certificate with --ca")
         };
-        let certificates = CertificateDer::pem_file_iter(ca)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .map_err(|error| with_context(&error))?;
+        let pem = std::fs::read(ca).map_err(|error| with_context(&error))?;
+        // The parser's errors can quote a private key in the file.
+        let certificates = CertificateDer::pem_slice_iter(&pem)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| with_context(&"expected PEM with its line breaks"))?;
         let mut roots = RootCertStore::empty();
         let (added, _ignored) = roots.add_parsable_certificates(certificates);
         if added == 0 {
