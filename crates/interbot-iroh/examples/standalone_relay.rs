@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // The parser's errors can quote the private key, which may be in both files.
     let chain = CertificateDer::pem_slice_iter(&std::fs::read(chain)?)
         .collect::<Result<_, _>>()
-        .map_err(|_| format!("{chain}: no certificate in PEM format"))?;
+        .map_err(|_| format!("{chain}: malformed PEM"))?;
     let key = PrivateKeyDer::from_pem_slice(&std::fs::read(key)?)
         .map_err(|_| format!("{key}: no private key in PEM format"))?;
     let server_config =

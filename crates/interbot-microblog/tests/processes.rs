@@ -283,7 +283,7 @@ fn error_about_a_malformed_tls_key_does_not_quote_it() {
     let peer = "--name ann --server https://localhost";
     for (mode, certificate, cause) in [
         (server, "server.pem", "no private key"),
-        (server, "new.pem", "no private key"),
+        (server, "new.pem", "no PKCS#8 key"),
         (peer, "server.pem.key", "expected PEM with its line breaks"),
     ] {
         let output = Command::new(PROGRAM)
