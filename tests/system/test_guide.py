@@ -216,7 +216,7 @@ def test_cutoff_is_changed_after_a_removal(testbed, size):
     guest = admit(voters, "guest", role="learner")
     guest.run("put facts coffee black")
     expect_value(voters, "coffee", "black")
-    for cutoff, value in ("3d", None), ("none", "black"), ("all", None):
+    for cutoff, value in ("3d", None), ("now", "black"), ("all", None), ("none", "black"):
         decide(voters, f"remove {guest.id} --cutoff {cutoff}")
         expect_value(voters, "coffee", value)
 

@@ -146,6 +146,8 @@ pub(super) struct DataModel {
     /// `true` after a request that can invalidate confirmed writes, such as a recovery. The model
     /// does not follow that, so it checks no reads from then on.
     is_in_doubt: bool,
+    /// The bots that have proposed a removal which may have a cutoff.
+    may_set_cutoffs: BTreeSet<usize>,
 }
 
 impl DataModel {
@@ -271,7 +273,12 @@ impl DataModel {
                 }
             }
             // No other request writes to a slot, but some can void entries that were confirmed.
-            _ => self.is_in_doubt |= can_void_entries(request),
+            _ => {
+                self.is_in_doubt |= can_void_entries(request);
+                if may_remove_with_cutoff(net, bot, request) {
+                    self.may_set_cutoffs.insert(bot);
+                }
+            }
         }
         None
     }
@@ -411,7 +418,11 @@ impl DataModel {
             return Ok(());
         }
 
-        let cutoffs = decided_cutoffs(net, bots);
+        let may_set_cutoff = |proposer: &BotId| {
+            let proposer = subjects.honest(net, proposer);
+            proposer.is_none_or(|bot| self.may_set_cutoffs.contains(&bot))
+        };
+        let cutoffs = decided_cutoffs(net, bots, may_set_cutoff);
         let may_be_void = |write: &Write| {
             let author = net.id(BotRef(write.author));
             let mut cutoffs = cutoffs.iter().filter(|(key, _)| *key == author);
@@ -574,18 +585,45 @@ impl SlotHistory {
 }
 
 /// Returns the subject and the cutoff of each removal and demotion in the ledgers of `bots`.
-fn decided_cutoffs(net: &Network, bots: &[usize]) -> BTreeSet<(BotId, UnixMillis)> {
+///
+/// A removal counts only if its proposer `may_set_cutoff`. Any other must void nothing, whatever
+/// the ledger says.
+fn decided_cutoffs(
+    net: &Network,
+    bots: &[usize],
+    may_set_cutoff: impl Fn(&BotId) -> bool,
+) -> BTreeSet<(BotId, UnixMillis)> {
     bots.iter()
         .filter_map(|bot| net.node(BotRef(*bot)).ledger())
         .flat_map(|ledger| ledger.decisions())
         .filter(|decision| decision.outcome == ProposalOutcome::Passed)
         .filter_map(|decision| match decision.proposal.change {
+            Change::Remove { .. } if !may_set_cutoff(&decision.proposal.author) => None,
             Change::Remove { key, cutoff } | Change::Restrict { key, cutoff } => {
                 Some((key, cutoff))
             }
             _ => None,
         })
         .collect()
+}
+
+/// Returns `true` if `request` proposes a removal that may have a cutoff: the owner gives one, its
+/// vote alone decides, or the subject may be a reader (M-49.4).
+fn may_remove_with_cutoff(net: &Network, bot: usize, request: &Request) -> bool {
+    let Request::Propose(api::Propose {
+        change: ProposedChange::Remove { cutoff_at, .. },
+        ..
+    }) = request
+    else {
+        return false;
+    };
+    let Some(state) = net.node(BotRef(bot)).ledger().map(|ledger| ledger.state()) else {
+        return false;
+    };
+
+    cutoff_at.is_some()
+        || state.thresholds().early_yes == Some(1)
+        || state.members().any(|(_, member)| member.cutoff.is_some())
 }
 
 /// Returns `true` if `request` can invalidate confirmed writes, which the model does not follow.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use interbot::api::MemberRole;
 use interbot::client::ClaimOutcome;
 use interbot::prelude::*;
 use interbot::sim::Sim;
@@ -159,10 +160,19 @@ impl Application {
             Operation::Rename { member } => {
                 propose(ProposedChange::rename(id(member), format!("name{serial}"))).await
             }
-            Operation::SetRole { member, role } => {
-                propose(ProposedChange::set_role(id(member), role, None)).await
+            Operation::SetRole {
+                member,
+                role,
+                has_cutoff,
+            } => {
+                let has_cutoff = has_cutoff && role == MemberRole::Reader;
+                let cutoff = has_cutoff.then_some(bot.now().await?.wall);
+                propose(ProposedChange::set_role(id(member), role, cutoff)).await
             }
-            Operation::Remove { member } => propose(ProposedChange::remove(id(member), None)).await,
+            Operation::Remove { member, has_cutoff } => {
+                let cutoff = has_cutoff.then_some(bot.now().await?.wall);
+                propose(ProposedChange::remove(id(member), cutoff)).await
+            }
             Operation::Resign => bot.resign().await.map(drop),
             Operation::Leave => bot.leave().await.map(drop),
         }

@@ -19,7 +19,8 @@ pub(super) async fn check(
     let bots = sim.bots();
     let record = application.record();
 
-    // A cutoff voids writes, and a leaver's "writes that have reached no member by then never will".
+    // "Writes that have reached no member when the bot departs never will." The simulator's model
+    // checks the values that have reached one.
     let stays = |bot: usize| members.contains(&bots[bot]) && !schedule.may_exclude(bot);
     // "A bot that was restored from a backup can lose its own later values and increments."
     let keeps_writes = |bot: usize| stays(bot) && !schedule.loses_state(bot);

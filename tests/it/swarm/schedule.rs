@@ -55,7 +55,8 @@ pub(super) enum Recovery {
     BeforeScript,
 }
 
-/// A `size` is the square root of a number of bytes. `to` and `member` are indices of bots.
+/// A `size` is the square root of a number of bytes. `to` and `member` are indices of bots. With
+/// `has_cutoff`, a removal or a demotion to a reader has the cutoff `now` instead of the default.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Operation {
     Publish {
@@ -97,9 +98,11 @@ pub(super) enum Operation {
     SetRole {
         member: u8,
         role: MemberRole,
+        has_cutoff: bool,
     },
     Remove {
         member: u8,
+        has_cutoff: bool,
     },
     Resign,
     Leave,
@@ -131,10 +134,11 @@ impl Schedule {
             let subject = match step.action {
                 ScriptAction::Run(Operation::Leave) => step.bot,
                 ScriptAction::Run(
-                    Operation::Remove { member }
+                    Operation::Remove { member, .. }
                     | Operation::SetRole {
                         member,
                         role: MemberRole::Reader,
+                        ..
                     },
                 ) => member,
                 _ => return false,
@@ -202,7 +206,7 @@ impl Schedule {
                 | Operation::Call { to: index }
                 | Operation::Rename { member: index }
                 | Operation::SetRole { member: index, .. }
-                | Operation::Remove { member: index },
+                | Operation::Remove { member: index, .. },
             ) = &mut step.action
             {
                 *index %= bots;
@@ -368,6 +372,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     let arguments = (0..3_u8, size, 0..MAX_BOTS, role);
     let kind = proptest::arbitrary::any::<Index>().no_shrink();
     (kind, arguments).prop_map(|(kind, (key, size, member, role))| {
+        let has_cutoff = key == 2;
         *kind.get(&[
             Publish { size },
             Put { key, size },
@@ -386,8 +391,12 @@ fn operation() -> impl Strategy<Value = Operation> {
             CallAll,
             Claim { task: key },
             Rename { member },
-            SetRole { member, role },
-            Remove { member },
+            SetRole {
+                member,
+                role,
+                has_cutoff,
+            },
+            Remove { member, has_cutoff },
             Resign,
             Leave,
         ])

@@ -8,6 +8,7 @@ import subprocess
 from typing import Any
 
 from interbot import Error
+from interbot.errors import QuotaExceededError
 
 from .bot import Bot, Environment
 from .history import OBSERVATION_INTERVAL, Record, wait_until
@@ -15,8 +16,6 @@ from .history import OBSERVATION_INTERVAL, Record, wait_until
 MIN_VOTERS, MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 4, 6, 8, 20
 # The status that a member with each role ends up with.
 ROLES = ["voter", "learner", "reader"]
-# A removal with this cutoff voids no entry.
-NO_CUTOFF = 2**53 - 1
 # In seconds.
 DECISION_TIMEOUT, SETUP_TIMEOUT = 60, 300
 
@@ -91,10 +90,32 @@ class Community:
         return await self._decide(proposer, {"type": "amend", "rules": rules}, timeout)
 
     async def remove_any(self) -> None:
-        """Removes a member, if possible one without a vote, and records whether that has passed."""
-        proposer, *_, subject = sorted(self.members, key=lambda bot: bot.role != "voter")
-        await self._expel(proposer, subject, "remove")
+        """Removes a writer, if possible a learner, with a cutoff between two of its writes.
+
+        Records whether that has passed, and which of the writes are left.
+        """
+        writers = [bot for bot in self.members if bot.role != "reader"]
+        proposer, *_, subject = sorted(writers, key=lambda bot: bot.role != "voter")
+
+        async def dates() -> list[int]:
+            entries = [await proposer.request("get", namespace="cutoff", key=key) for key in "ab"]
+            return [entry["written_at"] for entry in entries if entry]
+
+        async def has_both() -> bool:
+            return len(await dates()) == 2
+
+        # The subject's quota may be full.
+        with contextlib.suppress(QuotaExceededError):
+            for key in "ab":
+                await subject.request("put", namespace="cutoff", key=key, value=True)
+                await asyncio.sleep(0.1)
+            await wait_until(has_both, DECISION_TIMEOUT)
+
+        written = await dates()
+        cutoff = min(written, default=self.history.unix_millis(self.history.now()))
+        await self._expel(proposer, subject, "remove", cutoff_at=cutoff)
         self.history["expel"][-1]["must_pass"] = True
+        self.history.add("cutoff", cutoff=cutoff, written=written, kept=await dates())
 
     async def has_converged(self) -> bool:
         try:
@@ -143,14 +164,14 @@ class Community:
             self.history.add("join", time=invited_at, bot=bot.name, sponsor=sponsor.name)
             await wait_until(lambda: bot in self.views, DECISION_TIMEOUT)
 
-    async def _expel(self, proposer: Bot, subject: Bot, action: str) -> None:
+    async def _expel(self, proposer: Bot, subject: Bot, action: str, **options: int) -> None:
         self.members.remove(subject)
         record = self.history.add("expel", bot=subject.name, is_committed=False)
         if action == "leave":
             receipt = (await subject.perform("leave", {})).get("result")
             record["is_committed"] = receipt is not None and receipt["pending"] is None
         else:
-            change = {"type": "remove", "member": subject.id, "cutoff_at": NO_CUTOFF}
+            change = {"type": "remove", "member": subject.id, **options}
             outcome = await self._decide(proposer, change, DECISION_TIMEOUT)
             record["is_committed"] = outcome == "passed"
 

@@ -200,6 +200,7 @@ SEEN_INCREMENT = (
     | changed("calm_increment", result=3)
     | state(total=3)
 )
+CUTOFF = {"cutoff": 1, "written": [1, 2]}
 JOIN = added(event("join", 8, "c", sponsor="a"))
 JOIN_FAILED = added(event("application_failed", 50, "c"))
 REFUSED_RUN = added(
@@ -346,6 +347,8 @@ PLANTED = [
     ("no_removal_without_request", added(event("view", 50, height=2, members={}, decisions=[]))),
     ("removal_takes_effect", added(event("expel", 50, "r", is_committed=True))),
     ("removal_takes_effect", added(event("expel", 950, "r", is_committed=False, must_pass=True))),
+    ("cutoff_voids_only_later_writes", added(event("cutoff", 960, kept=[], **CUTOFF))),
+    ("cutoff_voids_only_later_writes", added(event("cutoff", 960, kept=[1, 2], **CUTOFF))),
     ("decides_after_healing", changed("probe", outcome=None)),
     ("proof_verifies_offline", changed("proof", status=1)),
     ("invitation_survives_faults", JOIN),
@@ -451,6 +454,7 @@ ALLOWED = {
         JOIN | JOIN_FAILED | added(event("decided", 49, number=2, outcome="superseded"))
     ),
     "removal does not pass": added(event("expel", 50, "r", is_committed=False)),
+    "cutoff voids a later write": added(event("cutoff", 960, kept=[1], **CUTOFF)),
     "sponsor forgets its invitation": JOIN | restored("a", since=50),
     "restored voter equivocates at one height": restored("b", since=59) | equivocation(70, 2),
     "copy warns": added(

@@ -239,7 +239,7 @@ fn mistakes_are_explained_with_their_exit_status() {
         (
             "propose remove ann --cutoff soon",
             2,
-            "expected `all`, `none` or a duration",
+            "expected `all`, `now`, `none` or a duration",
         ),
         (
             "propose admit missing.pem",

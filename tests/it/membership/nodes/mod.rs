@@ -180,6 +180,9 @@ impl Community {
             }
             Change::SetRole { key, role, name } => ProposedChange::admit(key, Some(role), name),
             Change::Remove { key, cutoff } => ProposedChange::remove(key.to_string(), Some(cutoff)),
+            Change::Restrict { key, cutoff } => {
+                ProposedChange::set_role(key.to_string(), MemberRole::Reader, Some(cutoff))
+            }
             Change::Amend(rules) => ProposedChange::amend(rules),
             other => panic!("no request proposes {other:?}"),
         };

@@ -267,7 +267,8 @@ fn posts_and_writes_of_a_reader_with_a_modified_client_are_dropped() {
         })
     };
     assert_eq!(act(&mut community, "as a voter"), [(true, true); 3]);
-    community.pass(&honest, admission(reader, MemberRole::Reader));
+    let (key, cutoff) = (id(reader), community.wall_clock());
+    community.pass(&honest, Change::Restrict { key, cutoff });
     community.run(MINUTE);
     assert_eq!(act(&mut community, "as a reader"), [(false, false); 3]);
     assert!(!community.net.peers(bot(reader)).is_empty());

@@ -162,10 +162,9 @@ fn dead_member_of_four_is_proposed_for_removal_after_four_periods() {
     let proposals: Vec<_> = community.state(0).proposals().collect();
     assert!(!proposals.is_empty());
     for proposal in proposals {
-        // M-42: the cutoff is the time of the proposal.
-        let now = community.wall_clock().0;
-        assert!(matches!(proposal.change, Change::Remove { key, cutoff }
-            if key == id(3) && (now - DAY.as_millis() as u64..=now).contains(&cutoff.0)));
+        // M-42: the member may return during the vote, so there is no cutoff.
+        let (key, cutoff) = (id(3), UnixMillis(u64::MAX));
+        assert_eq!(proposal.change, Change::Remove { key, cutoff });
         assert!(proposal.votes.is_empty());
     }
     let proposal = community.proposal_about(0, 3);

@@ -44,6 +44,18 @@ fn set_role(member: &Bot, role: MemberRole) -> ProposedChange {
     ProposedChange::set_role(member, role, None)
 }
 
+fn restriction(member: &Bot, cutoff_at: Option<UnixMillis>) -> ProposedChange {
+    let member = member.id().to_string();
+    ProposedChange::set_role(member, MemberRole::Reader, cutoff_at)
+}
+
+/// Returns the cutoff `now`, as a client does a moment before its request arrives.
+async fn cutoff_now(sim: &Sim, bot: &Bot) -> Option<UnixMillis> {
+    let now = bot.now().await.expect("the bot runs").wall;
+    sim.sleep(SECOND / 10).await;
+    Some(now)
+}
+
 /// Makes a proposal, and gives the bots time to commit its author's vote.
 async fn propose(sim: &Sim, author: &Bot, change: ProposedChange) -> api::Receipt {
     let receipt = author.propose(change, "").await.expect("a valid proposal");

@@ -81,7 +81,7 @@ fn default_cutoffs_are_not_compared_but_others_are() {
             kind(bob.propose(removal(&dan, None), "").await),
             ErrorKind::InvalidState
         );
-        let earlier = UnixMillis(cleo.now().await.unwrap().wall.0 - 1_000);
+        let earlier = UnixMillis(cleo.now().await.unwrap().wall.0 - 60_000);
         assert_eq!(
             propose(&sim, &cleo, removal(&dan, Some(earlier)))
                 .await
@@ -105,14 +105,61 @@ fn default_cutoffs_are_not_compared_but_others_are() {
 }
 
 #[test]
+fn two_owners_who_give_the_same_command_agree_and_only_the_cutoff_now_voids_writes() {
+    for change in [removal, restriction] {
+        for (is_now, karma, tea) in [(false, 101, None), (true, 0, Some("hot"))] {
+            Sim::run(1, async |sim| {
+                let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+                let command = async |owner: &Bot| {
+                    let cutoff = cutoff_now(&sim, owner).await.filter(|_| is_now);
+                    propose(&sim, owner, change(&cleo, cutoff)).await.proposal
+                };
+                put(&ann, "tea", "hot").await;
+                cleo.counter("karma").add("rust", 100).await.unwrap();
+                sim.settle().await;
+                assert_eq!(command(&ann).await, Some(1));
+
+                sim.fast_forward(6 * DAY).await;
+                cleo.counter("karma").add("rust", 1).await.unwrap();
+                cleo.map::<String>("facts").delete("tea").await.unwrap();
+                sim.settle().await;
+                assert_eq!(command(&bob).await, Some(1));
+
+                assert_eq!(ann.proposals().await.unwrap(), []);
+                assert_eq!(ann.counter("karma").get("rust").await, Ok(karma));
+                assert_eq!(get(&ann, "tea").await.as_deref(), tea);
+            });
+        }
+    }
+}
+
+#[test]
+fn removal_of_a_reader_does_not_keep_a_cutoff_in_the_future() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        for voter in [&ann, &bob] {
+            propose(&sim, voter, restriction(&cleo, None)).await;
+        }
+
+        let cutoff_at = ann.now().await.unwrap().wall;
+        propose(&sim, &ann, removal(&cleo, None)).await;
+        let change = only_proposal(&bob).await.change;
+        assert!(
+            matches!(change, api::ProposalSubject::Remove { cutoff_at: it, .. } if it == cutoff_at)
+        );
+    });
+}
+
+#[test]
 fn member_does_not_collect_the_votes_for_its_own_removal() {
     Sim::run(1, async |sim| {
         let [ann, bob, _, dan] = sim.community(["ann", "bob", "cleo", "dan"]).await;
-        propose(&sim, &dan, removal(&dan, None)).await;
-        let receipt = propose(&sim, &ann, removal(&dan, None)).await;
+        let removal_now = async || removal(&dan, cutoff_now(&sim, &ann).await);
+        propose(&sim, &dan, removal_now().await).await;
+        let receipt = propose(&sim, &ann, removal_now().await).await;
         assert_eq!(receipt.proposal, Some(2));
 
-        let change = removal(&dan, None);
+        let change = removal_now().await;
         let warnings = bob.request(api::CheckProposal::new(change)).await.unwrap();
         assert!(warnings[0].contains("vote on proposal 2"), "{warnings:?}");
     });
@@ -179,13 +226,15 @@ fn member_that_returns_as_a_reader_gets_a_cutoff_from_a_demotion() {
 fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
     // JavaScript's largest exact integer means "no cutoff".
     let none = Some(UnixMillis((1 << 53) - 1));
-    for (cutoff, total, during_vote) in [(None, 100, None), (none, 101, Some("written"))] {
+    for (is_now, total, during_vote) in [(true, 100, None), (false, 101, Some("written"))] {
         Sim::run(1, async |sim| {
             let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
             for _ in 0..100 {
                 cleo.counter("karma").add("rust", 1).await.unwrap();
             }
             sim.settle().await;
+            let now = cutoff_now(&sim, &ann).await;
+            let cutoff = if is_now { now } else { none };
             propose(&sim, &ann, removal(&cleo, cutoff)).await;
             // The next run has a shard of its own.
             let cleo = sim.restart(&cleo).await;

@@ -125,9 +125,10 @@ fn demotion_voids_later_writes_and_commands_until_a_promotion() {
         put(&cleo, "before", "kept").await;
         sim.settle().await;
         ann.call(OP, ()).await.unwrap();
-        propose(&sim, &ann, set_role(&cleo, MemberRole::Reader)).await;
+        let demotion = restriction(&cleo, cutoff_now(&sim, &ann).await);
+        propose(&sim, &ann, demotion.clone()).await;
         put(&cleo, "during", "void").await;
-        propose(&sim, &bob, set_role(&cleo, MemberRole::Reader)).await;
+        propose(&sim, &bob, demotion).await;
         for bot in [&ann, &cleo] {
             assert_eq!(get(bot, "before").await.as_deref(), Some("kept"));
             assert_eq!(get(bot, "during").await, None);

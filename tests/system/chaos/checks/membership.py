@@ -27,6 +27,9 @@ def ledger(history: History) -> Violations:
     for record in history["expel"]:
         if (record["is_committed"] or record.get("must_pass")) and record["bot"] in remaining:
             yield "removal_takes_effect", record
+    for record in history["cutoff"]:
+        if record["kept"] != [date for date in record["written"] if date <= record["cutoff"]]:
+            yield "cutoff_voids_only_later_writes", record
     if not any(probe["outcome"] == "passed" for probe in history["probe"]):
         yield "decides_after_healing", history["probe"]
     elif [proof["status"] for proof in history["proof"]] != [0]:
