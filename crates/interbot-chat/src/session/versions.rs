@@ -4,12 +4,15 @@
 //! which. Only the bot through which a change was made is sure to have the previous version.
 //! So the less a bot knows, the longer it waits for the others.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use interbot::api::{Error, MemberStatus};
 
 use super::Chat;
-use super::claim::{CLAIM_TIMEOUT, HEAD_START, MessageTask, Stage, Task};
+use super::claim::{CLAIM_TIMEOUT, ERROR_DELAY, HEAD_START, MessageTask, Stage, Task};
+use super::turns::Turn;
 use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
 use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
 use crate::message::Message;
@@ -118,6 +121,23 @@ impl Chat {
             _ => {}
         }
         Ok(Prepared::Command(command))
+    }
+
+    /// Keeps the `turn` of a command that this bot cannot execute, until another bot has done so or
+    /// none has bid in time. All bots then start the sender's next command together.
+    pub(super) async fn keep_turn_for_others(
+        self,
+        task: Task,
+        turn: Option<Turn>,
+    ) -> Result<(), Error> {
+        let taken = pin!(task.taken(Stage::Run));
+        let deadline = pin!(self.yield_for(ERROR_DELAY));
+        if let Either::Left(_) = select(taken, deadline).await {
+            // Only a bidder learns when the holder is done. A claim that it wins is passed on.
+            task.claim(Stage::Run, CLAIM_TIMEOUT).await?;
+        }
+        drop(turn);
+        Ok(())
     }
 
     /// Ranks this bot by its `history` of a factoid, of which a channel is shown three versions.

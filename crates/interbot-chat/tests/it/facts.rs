@@ -3,7 +3,9 @@
 use interbot::sim::Sim;
 use interbot_chat::{Fact, Facts, ImportOptions, Karma, Message, Role, import};
 
-use crate::support::{CHANNEL, ChatBot, DAY, assert_contains, broadcast, community, say, seconds};
+use crate::support::{
+    CHANNEL, ChatBot, DAY, assert_contains, broadcast, community, millis, paste, say, seconds,
+};
 
 #[test]
 fn fact_taught_on_one_bot_is_known_to_another_in_any_case() {
@@ -109,6 +111,30 @@ fn locked_fact_changes_only_after_a_trusted_user_unlocks_it() {
             "It was \"hot\" by ann",
         );
     });
+}
+
+#[test]
+fn pasted_commands_take_effect_in_their_order() {
+    for (lines, text, is_locked) in [
+        (["!forget tea", "!learn tea = new"], "new", false),
+        (["!learn tea = new", "!lock tea"], "new", true),
+        (["!undo tea", "!lock tea"], "good", true),
+        (["!revert eve", "!lock tea"], "good", true),
+    ] {
+        for listeners in [1, 2] {
+            Sim::run(1, async |sim| {
+                let bots = community(&sim, ["teabot", "mugbot"]).await;
+                sim.with_network(|net| net.set_disk_latency(millis(5)));
+                bots[0].ask("cleo", "learn tea = good").await;
+                bots[0].ask("eve", "learn tea = spam").await;
+
+                let answers = paste(&sim, &bots[..listeners], "ann", Role::Trusted, &lines).await;
+                let fact = Facts::new(&bots[0].bot).get(&"tea".parse().unwrap()).await;
+                let fact = fact.unwrap().map(|fact| (fact.text, fact.locked));
+                assert_eq!(fact, Some((text.into(), is_locked)), "{answers:?}");
+            });
+        }
+    }
 }
 
 #[test]

@@ -17,6 +17,10 @@ pub(crate) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
+pub(crate) fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
 pub(crate) fn config(nick: &str) -> Config {
     let mut config = Config::new("testnet", nick);
     config.hostmask = Some(format!("{nick}!~bot@bots.example"));
@@ -35,6 +39,8 @@ pub(crate) struct ChatBot {
     sim: Sim,
     pub(crate) bot: Bot,
     pub(crate) chat: Chat,
+    /// How long the lines of [`paste`] take to reach this bot.
+    pub(crate) lag: Duration,
     log: Rc<RefCell<Vec<(Instant, Event)>>>,
 }
 
@@ -54,6 +60,7 @@ impl ChatBot {
             sim: sim.clone(),
             bot: bot.clone(),
             chat,
+            lag: Duration::ZERO,
             log: Rc::default(),
         };
         let (clock, log) = (sim.clone(), this.log.clone());
@@ -211,6 +218,30 @@ pub(crate) async fn say(sim: &Sim, bots: &[ChatBot], nick: &str, text: &str) -> 
     )
     .await;
     lines.into_iter().map(visible).collect()
+}
+
+/// Says `lines` in [`CHANNEL`] at once, and returns the texts of all answers within 15 seconds.
+pub(crate) async fn paste(
+    sim: &Sim,
+    bots: &[ChatBot],
+    nick: &str,
+    role: Role,
+    lines: &[impl AsRef<str>],
+) -> Vec<String> {
+    let message = |text: &str| Message::in_channel(CHANNEL, nick, text).with_role(role);
+    for bot in bots {
+        bot.forget_events();
+        let messages: Vec<_> = lines.iter().map(|line| message(line.as_ref())).collect();
+        let receiver = bot.clone();
+        sim.spawn(&bot.bot, async move {
+            receiver.bot.sleep(receiver.lag).await.unwrap();
+            for message in messages {
+                receiver.chat.handle_message(message);
+            }
+        });
+    }
+    sim.sleep(seconds(15)).await;
+    bots.iter().flat_map(ChatBot::texts).collect()
 }
 
 /// Returns the text that a user sees. Checks that a line in a channel is marked for other bots.

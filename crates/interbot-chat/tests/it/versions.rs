@@ -6,7 +6,9 @@ use interbot::api::{self, InvitedRole};
 use interbot::sim::Sim;
 use interbot_chat::{Facts, Message, Role};
 
-use crate::support::{CHANNEL, ChatBot, assert_contains, community, seconds, visible};
+use crate::support::{
+    CHANNEL, ChatBot, assert_contains, community, millis, paste, seconds, visible,
+};
 
 async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
     let invite = api::Invite::new().with_role(role);
@@ -127,6 +129,29 @@ fn undo_that_waits_does_not_reverse_a_correction() {
             });
         }
     }
+}
+
+#[test]
+fn pasted_undos_each_go_to_the_bot_with_the_version_and_precede_a_lock() {
+    Sim::run(1, async |sim| {
+        // Only `old` has the good text of `tea`, and only `new` that of `milk`.
+        let [old, new] = old_and_new_bot(&sim).await;
+        old.ask("ann", "learn milk = stale").await;
+        sim.stop(&old.bot).await;
+        vandalise(&new, "milk").await;
+        let mut old = ChatBot::open(&sim, &sim.restart(&old.bot).await, "old");
+        old.lag = millis(200);
+        sim.sleep(seconds(60)).await;
+
+        let bots = [old, new];
+        let lines = ["!undo tea", "!lock tea", "!undo milk"];
+        let answers = paste(&sim, &bots, "dan", Role::Trusted, &lines).await;
+        assert_eq!(answers.len(), 3, "{answers:?}");
+        for key in ["tea", "milk"] {
+            assert_eq!(text(&bots[0], key).await, "good", "{answers:?}");
+        }
+        assert_contains(bots[0].ask("eve", "forget tea").await, "is locked");
+    });
 }
 
 #[test]
