@@ -6,7 +6,9 @@ use std::rc::Rc;
 use interbot::sim::Sim;
 use interbot_chat::{Chat, Facts, Karma, Message, Role};
 
-use crate::support::{CHANNEL, ChatBot, broadcast, community, config, say, seconds};
+use crate::support::{
+    CHANNEL, ChatBot, PASTE_TIME, broadcast, community, config, millis, paste, say, seconds,
+};
 
 async fn bots_that_know_tea<const N: usize>(sim: &Sim, names: [&str; N]) -> [ChatBot; N] {
     let bots = community(sim, names).await;
@@ -129,6 +131,20 @@ fn repeated_question_is_answered_each_time() {
         sim.settle().await;
         for _ in 0..4 {
             assert_eq!(say(&sim, &bots, "ann", "!what tea").await, ["tea = hot"]);
+        }
+    });
+}
+
+#[test]
+fn vote_that_is_repeated_while_the_bots_forget_it_counts_once() {
+    Sim::run(1, async |sim| {
+        let mut bots = community(&sim, ["teabot", "mugbot"]).await;
+        bots[1].lag = millis(300);
+
+        for (count, interval_ms) in (1..).zip((129_990..130_200).step_by(20)) {
+            let answers = paste(&sim, &bots, "ann", Role::Trusted, &["bob++"]).await;
+            assert_eq!(answers, [format!("`bob` now has karma {count}.")]);
+            sim.sleep(millis(interval_ms) - PASTE_TIME).await;
         }
     });
 }

@@ -12,6 +12,7 @@ use interbot_chat::{Channel, Chat, Config, Event, Line, Message, Role};
 
 pub(crate) const CHANNEL: &str = "#tea";
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const PASTE_TIME: Duration = Duration::from_secs(15);
 
 pub(crate) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -220,7 +221,7 @@ pub(crate) async fn say(sim: &Sim, bots: &[ChatBot], nick: &str, text: &str) -> 
     lines.into_iter().map(visible).collect()
 }
 
-/// Says `lines` in [`CHANNEL`] at once, and returns the texts of all answers within 15 seconds.
+/// Says `lines` in [`CHANNEL`] at once, and returns the texts of all answers within [`PASTE_TIME`].
 pub(crate) async fn paste(
     sim: &Sim,
     bots: &[ChatBot],
@@ -240,7 +241,7 @@ pub(crate) async fn paste(
             }
         });
     }
-    sim.sleep(seconds(15)).await;
+    sim.sleep(PASTE_TIME).await;
     bots.iter().flat_map(ChatBot::texts).collect()
 }
 
