@@ -278,6 +278,33 @@ fn visitor_cannot_erase_or_fill_the_collection_and_is_reverted() {
 }
 
 #[test]
+fn lagging_bot_does_not_raise_a_visitors_limit() {
+    for lines in [
+        &["!forget KEY"][..],
+        &["!learn KEY = junk"],
+        &["!alias KEY = other"],
+        &["!forget KEY", "!learn KEY = junk"],
+        &["!learn KEY = jnuk", "!learn KEY = junk"],
+    ] {
+        Sim::run(1, async |sim| {
+            let mut bots = community(&sim, ["teabot", "mugbot"]).await;
+            bots[1].lag = millis(500);
+            bots[0].ask("ann", "learn other = text").await;
+
+            let facts = Facts::new(&bots[0].bot);
+            for number in 0..12 {
+                let key = format!("key{number}");
+                bots[0].command(&format!("learn {key} = precious")).await;
+                let lines: Vec<_> = lines.iter().map(|it| it.replace("KEY", &key)).collect();
+                paste(&sim, &bots, "eve", Role::Visitor, &lines).await;
+            }
+            let spared = facts.search("precious", 100).await.unwrap();
+            assert_eq!(spared.len(), 2, "{lines:?}");
+        });
+    }
+}
+
+#[test]
 fn revert_spares_imported_facts_and_sees_through_two_nicknames() {
     Sim::run(1, async |sim| {
         let [bot] = community(&sim, ["teabot"]).await;
