@@ -10,5 +10,6 @@ mod offers;
 mod once;
 mod owners;
 mod plugin;
+mod random;
 mod support;
 mod versions;
