@@ -45,6 +45,11 @@ def test_import_keeps_the_owners_settings(server, kind):
 
 
 @pytest.mark.parametrize("kind", ["limnoria"], indirect=True)
+def test_private_settings_stay_private(testbed, server, kind):
+    test_limnoria.test_visitor_learns_no_address_and_no_secret_channel(testbed, server)
+
+
+@pytest.mark.parametrize("kind", ["limnoria"], indirect=True)
 def test_require_voice_applies(server, kind):
     test_limnoria.test_require_voice_applies_without_the_factoids_plugin(server)
 

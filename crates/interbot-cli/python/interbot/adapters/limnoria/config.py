@@ -7,6 +7,34 @@ class BanMode(registry.OnlySomeStrings):
     validStrings = ("apply", "announce", "ignore")
 
 
+class _Unsearchable:
+    """Hides the value of a setting from `config searchvalues`.
+
+    That command lets anyone search `str(setting())`, even if the setting is private. Limnoria shows
+    and saves `str(setting)`, which still has the text.
+    """
+
+    def __str__(self) -> str:
+        return ""
+
+
+class SecretString(registry.String):
+    """A private text. Read it with `str(setting)`."""
+
+    class Text(_Unsearchable, str):
+        pass
+
+    def __call__(self) -> str:
+        return self.Text(super().__call__())
+
+
+class SecretList(registry.SpaceSeparatedListOfStrings):
+    """A private list. Its items are ordinary strings."""
+
+    class List(_Unsearchable, list[str]):
+        pass
+
+
 def configure(advanced):
     """Called by `supybot-wizard`."""
     conf.registerPlugin("Interbot", True)
@@ -18,7 +46,7 @@ Interbot = conf.registerPlugin("Interbot")
 conf.registerGlobalValue(
     Interbot,
     "listen",
-    registry.String(
+    SecretString(
         "",
         "Where other bots connect to this one, such as 0.0.0.0:7700. "
         "To invite, a bot needs this or a relay.",
@@ -28,7 +56,7 @@ conf.registerGlobalValue(
 conf.registerGlobalValue(
     Interbot,
     "advertise",
-    registry.String("", "The public HOST:PORT, if the bot is behind a router.", private=True),
+    SecretString("", "The public HOST:PORT, if the bot is behind a router.", private=True),
 )
 conf.registerGlobalValue(
     Interbot,
@@ -38,7 +66,7 @@ conf.registerGlobalValue(
 conf.registerGlobalValue(
     Interbot,
     "protected",
-    registry.SpaceSeparatedListOfStrings(
+    SecretList(
         [],
         "Further masks that no shared ban may match, each as USER=MASK, such as ann=$a:ann.",
         private=True,
@@ -77,7 +105,7 @@ conf.registerChannelValue(
 conf.registerGlobalValue(
     Interbot,
     "separateChannels",
-    registry.SpaceSeparatedListOfStrings(
+    SecretList(
         [], "The channels that have factoids and karma of their own, or * for all.", private=True
     ),
 )

@@ -77,7 +77,8 @@ class Interbot(callbacks.Plugin):
 
     def _synchronise(self):
         """Keeps the program and one session for each network running, and reports their state."""
-        listen, advertise = self.registryValue("listen"), self.registryValue("advertise")
+        listen = str(conf.supybot.plugins.Interbot.listen)
+        advertise = str(conf.supybot.plugins.Interbot.advertise)
         if self._addresses != (listen, advertise):
             self._addresses = listen, advertise
             self._stop()
