@@ -385,6 +385,25 @@ fn imported_facts_are_found_in_any_case() {
 }
 
 #[test]
+fn undated_import_loses_to_a_fact_that_the_bot_has_not_received() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        sim.partition([&teabot.bot], [&mugbot.bot]);
+        mugbot.ask("bob", "learn kettle = in the cellar").await;
+        sim.sleep(seconds(60)).await;
+
+        let pack = import::infobot(b"kettle => on the shelf\nsugar => in the tin\n");
+        let facts = Facts::new(&teabot.bot);
+        let report = facts.import(pack.facts, ImportOptions::default()).await;
+        assert_eq!(report.unwrap().written, 2);
+
+        sim.heal_and_settle().await;
+        assert_contains(teabot.ask("ann", "what kettle").await, "in the cellar");
+        assert_contains(mugbot.ask("ann", "history sugar").await, "imported");
+    });
+}
+
+#[test]
 fn second_import_keeps_later_edits() {
     Sim::run(1, async |sim| {
         let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;

@@ -114,17 +114,11 @@ pub(crate) enum DataVerb {
     },
     /// Read values from a JSON, JSON Lines or CSV file
     ///
-    /// Import on a bot that already has the community's data. The import waits for the data of the
-    /// bot's neighbours, but they may be catching up themselves, and writes may still be on their
-    /// way. A row can replace a value that has not arrived.
-    ///
-    /// To bring such values back, use a bot that had them: export with --at and a time before the
-    /// import, and import that file with --overwrite. This also undoes later changes of its keys.
+    /// Keys that exist or were deleted are skipped. The import first waits for the data of the
+    /// bot's neighbours.
     #[command(after_long_help = crate::transfer::FORMATS_HELP)]
     Import(ImportArgs),
     /// Read factoids for the chat commands from an infobot factpack or another file
-    ///
-    /// Use a bot that already has the community's factoids. `interbot help import` says why.
     ImportFacts(ImportFactsArgs),
     /// Write the values of a namespace as JSON, JSON Lines or CSV
     ///

@@ -1,5 +1,6 @@
 //! `import` and `export`.
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::support::{PROGRAM, Process, TestBot, isolated, wait_until};
@@ -360,6 +361,56 @@ fn bot_that_has_not_caught_up_refuses_to_import_and_keeps_dates_if_forced() {
         assert_eq!(facts, json!({ "rules": "new", "faq": "old" }));
         assert_eq!(bot.json("get chat-facts faq")["value"]["text"], "new");
     }
+}
+
+#[test]
+fn undated_import_keeps_the_values_and_deletions_of_an_absent_member() {
+    let mut ann = TestBot::create("ann");
+    let mut bob = ann.admit("bob", "learner");
+    let mut cleo = ann.admit("cleo", "learner");
+    let run_ann = format!("run --listen {}", ann.address());
+    ann.stop();
+    bob.stop();
+    cleo.run("put notes wifi mine");
+    cleo.run("put notes spam mine");
+    cleo.run("delete notes spam");
+    cleo.run(r#"put chat-facts wifi --parse {"key":"wifi","text":"mine"}"#);
+    cleo.stop();
+
+    ann.start(&run_ann);
+    bob.start("run");
+    ann.write(
+        "old.json",
+        r#"{"wifi": "old", "spam": "old", "bus": "old"}"#,
+    );
+    for import in ["import notes old.json", "import-facts old.json"] {
+        assert!(ann.run(import).contains("Another member may have"));
+    }
+
+    cleo.start("run");
+    wait_until(|| ann.json("status")["data"]["root"] == cleo.json("status")["data"]["root"]);
+    let notes = ann.json("export notes --format json");
+    assert_eq!(notes, json!({ "wifi": "mine", "bus": "old" }));
+    assert_eq!(ann.json("get chat-facts wifi")["value"]["text"], "mine");
+}
+
+#[test]
+fn import_says_that_it_waits_for_a_member_that_has_fallen_silent() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    ann.write("notes.json", r#"{"bus": "old"}"#);
+    wait_until(|| ann.json("rpc compare_data") == json!([]));
+    let pid = Pid::from_child(&bob.process.as_ref().unwrap().child);
+    kill_process(pid, Signal::STOP).unwrap();
+
+    // His last confirmation counts for a few more seconds.
+    wait_until(|| {
+        let mut import = ann.spawn("import notes notes.json --timeout 3s");
+        assert_eq!(import.wait(), Some(0));
+        import
+            .stderr()
+            .contains("no confirmation of its data from bob")
+    });
 }
 
 #[test]
