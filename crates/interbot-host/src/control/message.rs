@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+/// How many bytes of each end of a long error message are kept.
+const EXCERPT_LEN: usize = 500;
+
 /// JSON text.
 pub(super) type Raw = Box<RawValue>;
 
@@ -60,7 +63,9 @@ impl ErrorObject {
     /// The request was understood, and failed.
     const REQUEST_FAILED: i32 = -32000;
 
-    pub(super) fn new(code: i32, error: Error) -> Self {
+    pub(super) fn new(code: i32, mut error: Error) -> Self {
+        error.message = excerpt(&error.message);
+        error.hint = error.hint.as_deref().map(excerpt);
         Self {
             code,
             message: error.message.clone(),
@@ -71,6 +76,16 @@ impl ErrorObject {
     /// Creates an error of the kind `invalid_argument`.
     pub(super) fn invalid(code: i32, message: impl std::fmt::Display) -> Self {
         Self::new(code, Error::new(ErrorKind::InvalidArgument, message))
+    }
+}
+
+/// Omits the middle of a long message, where it quotes the request.
+fn excerpt(message: &str) -> String {
+    let omitted = EXCERPT_LEN..message.len().saturating_sub(EXCERPT_LEN);
+    let mut boundaries = omitted.filter(|index| message.is_char_boundary(*index));
+    match (boundaries.next(), boundaries.next_back()) {
+        (Some(start), Some(end)) => format!("{}…{}", &message[..start], &message[end..]),
+        _ => message.into(),
     }
 }
 
@@ -103,9 +118,14 @@ impl<'a> Request<'a> {
 
         // The id comes first, so that the response to any other mistake can have it. The
         // specification permits a `null` id, which, unlike a missing one, gets a response.
-        let id = match members.remove("id").map(Value::deserialize) {
+        // An array or an object is not parsed, because a `Value` can take 100 times its text.
+        let parse_id = |id: &RawValue| match id.get().starts_with(['[', '{']) {
+            true => None,
+            false => Value::deserialize(id).ok(),
+        };
+        let id = match members.remove("id").map(parse_id) {
             None => None,
-            Some(Ok(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
+            Some(Some(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
             Some(_) => return invalid(&None, "`id` must be a number or a string"),
         };
 
@@ -131,7 +151,7 @@ impl<'a> Request<'a> {
         match members.keys().next() {
             Some(key) => invalid(
                 &id,
-                &format!("unknown member {key:?}; parameters go in `params`"),
+                &format!("unknown member `{key:.64}`; parameters go in `params`"),
             ),
             None => Ok(Self { id, method, params }),
         }

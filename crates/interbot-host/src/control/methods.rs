@@ -18,6 +18,19 @@ use super::message::{ErrorObject, Raw, encode};
 use super::openrpc;
 use super::requests::{OpenRequests, lock};
 
+/// The methods whose parameters can take up to 100 times the size of their text in memory, because
+/// they have nested lists or serde buffers them as a tree. A valid request is short.
+const SHORT_METHODS: [&str; 6] = [
+    "cancel",
+    "chat.configure",
+    "chat.open",
+    "check_proposal",
+    "prepare_recovery",
+    "propose",
+];
+/// Maximum length of the parameters of the [`SHORT_METHODS`], in bytes.
+const MAX_SHORT_PARAMS_LEN: usize = 64 << 10;
+
 /// The result of a request, followed by the events of its subscription if it opens one. Dropping
 /// the stream cancels the request.
 pub(super) type Replies = BoxStream<'static, Result<Raw, Error>>;
@@ -38,6 +51,10 @@ pub(super) struct Method {
 impl Method {
     /// Decodes the parameters and starts the request.
     pub(super) fn start(&self, session: Session, params: &str) -> Result<Replies, ErrorObject> {
+        if SHORT_METHODS.contains(&self.name) && params.len() > MAX_SHORT_PARAMS_LEN {
+            let message = format!("the parameters are longer than {MAX_SHORT_PARAMS_LEN} bytes");
+            return Err(Error::new(ErrorKind::TooLarge, message).into());
+        }
         (self.handler)(session, params)
     }
 }

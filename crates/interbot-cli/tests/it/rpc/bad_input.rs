@@ -34,6 +34,14 @@ fn malformed_line_gets_error_with_its_id() {
             json!([7, -32600, "too_large"]),
         ),
         (put(&long_string(100_000)), json!([7, -32000, "too_large"])),
+        (
+            call("cancel", json!({ "request": vec![[0]; 20_000] })),
+            json!([7, -32000, "too_large"]),
+        ),
+        (
+            call("propose", json!({ "change": vec![[0]; 20_000] })),
+            json!([7, -32000, "too_large"]),
+        ),
         (text("42"), invalid(Value::Null, -32600)),
         (text("[]"), invalid(Value::Null, -32600)),
         (
@@ -82,12 +90,14 @@ fn malformed_line_gets_error_with_its_id() {
         Value::Null
     );
 
-    let response = connection.exchange(2, "sleep", json!({ "duration_ms": "soon" }));
+    let long_text = "très tôt".repeat(10_000);
+    let response = connection.exchange(2, "sleep", json!({ "duration_ms": long_text }));
     let message = response["error"]["message"].as_str().unwrap();
     assert!(
         message.starts_with("duration_ms: invalid type"),
         "{message}"
     );
+    assert!(message.len() < 1_100 && message.ends_with("expected u64"));
 }
 
 #[test]
