@@ -93,16 +93,21 @@ impl Rejection {
 
 /// Reads an infobot factpack, which has one `KEY => TEXT` per line.
 ///
-/// The separators `=is=>` and `=are=>` of infobot's dumps are accepted too. Lines are UTF-8, or
-/// else Latin-1. Empty lines and comments, which start with `#` and have no separator, are skipped.
-/// `<reply>`, `<action>` and `$who` keep their meaning.
+/// The separators `=is=>` and `=are=>` of infobot's dumps are accepted too. A line that is not
+/// UTF-8 is rejected. Empty lines and comments, which start with `#` and have no separator, are
+/// skipped. `<reply>`, `<action>` and `$who` keep their meaning.
 #[must_use]
 pub fn infobot(file: &[u8]) -> Factpack {
     let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     let mut pack = Factpack::default();
-    for (index, line) in file.split(|&byte| byte == b'\n').enumerate() {
-        let line = decode(line);
-        let line = line.trim();
+    // The editors of classic Mac OS end lines with a carriage return alone.
+    let line_end = if file.contains(&b'\n') { b'\n' } else { b'\r' };
+    for (line, number) in file.split(|&byte| byte == line_end).zip(1_u64..) {
+        let rejection = |message| Rejection::new(&format!("line {number}"), message);
+        let Ok(line) = str::from_utf8(line).map(str::trim) else {
+            pack.rejected.push(rejection("the line is not UTF-8"));
+            continue;
+        };
 
         let first = |separators: &[&str]| {
             let splits = separators
@@ -117,21 +122,10 @@ pub fn infobot(file: &[u8]) -> Factpack {
         match split {
             Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
             None if line.is_empty() || line.starts_with('#') => {}
-            None => pack.rejected.push(Rejection::new(
-                &format!("line {}", index + 1),
-                "expected `KEY => TEXT`",
-            )),
+            None => pack.rejected.push(rejection("expected `KEY => TEXT`")),
         }
     }
     pack
-}
-
-/// Decodes UTF-8, and falls back to Latin-1 as IRC clients do.
-fn decode(bytes: &[u8]) -> String {
-    str::from_utf8(bytes).map_or_else(
-        |_| bytes.iter().copied().map(char::from).collect(),
-        str::to_owned,
-    )
 }
 
 #[cfg(test)]
@@ -151,13 +145,16 @@ mod tests {
             [
                 ("tea", "hot => very"),
                 ("<=>", "spaceship"),
-                ("café", "x"),
                 ("cats", "a => b")
             ]
         );
         assert_eq!(
             pack.rejected,
-            [Rejection::new("line 7", "expected `KEY => TEXT`")]
+            [
+                Rejection::new("line 5", "the line is not UTF-8"),
+                Rejection::new("line 7", "expected `KEY => TEXT`")
+            ]
         );
+        assert_eq!(infobot(b"tea => hot\rmilk => cold\r").facts.len(), 2);
     }
 }
