@@ -5,8 +5,16 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+use interbot::api::{Error, ErrorKind};
 
 use crate::error::{Context, Result, invalid};
+
+/// Maximum length of a file that is held in memory as a whole, such as an import, in bytes.
+pub(crate) const MAX_FILE_LEN: u64 = 1 << 30;
+/// Maximum length of a short text, such as the settings or a value, in bytes. For a value of
+/// 64 KiB, it leaves room for indentation and for UTF-16.
+const MAX_TEXT_LEN: u64 = 1 << 20;
 
 /// Creates or replaces the file `name` in `dir` atomically. Only its owner can read it.
 pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
@@ -68,28 +76,65 @@ fn input_name(file: &Path) -> String {
     }
 }
 
-/// Reads a file, or standard input if `file` is `-`.
-pub(crate) fn read_bytes(file: &Path) -> Result<Vec<u8>> {
+/// Reads a file, or standard input if `file` is `-`. Stops with an error after `limit` bytes.
+pub(crate) fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
+    let mut read = |input: &mut dyn Read| input.take(limit + 1).read_to_end(&mut bytes);
     let result = if file == Path::new("-") {
-        io::stdin().read_to_end(&mut bytes)
+        read(&mut io::stdin())
     } else {
-        File::open(file).and_then(|mut file| file.read_to_end(&mut bytes))
+        File::open(file).and_then(|mut file| read(&mut file))
     };
-    result.context(format_args!("cannot read {}", input_name(file)))?;
+
+    let operation = format!("cannot read {}", input_name(file));
+    if result.context(&operation)? as u64 > limit {
+        let message = format!("{operation}: it is longer than {limit} bytes");
+        return Err(Error::new(ErrorKind::TooLarge, message));
+    }
     Ok(bytes)
 }
 
-/// Reads a UTF-8 file, or standard input if `file` is `-`, and removes a byte order mark.
+/// Reads a short text from a file, or from standard input if `file` is `-`.
 pub(crate) fn read_text(file: &Path) -> Result<String> {
-    let mut text = String::from_utf8(read_bytes(file)?).map_err(|error| {
-        let name = input_name(file);
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.split(|&byte| byte == b'\n').count();
-        invalid(format_args!("cannot read {name}: line {line} is not UTF-8"))
-    })?;
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
+    decode(&read_bytes(file, MAX_TEXT_LEN)?, UTF_8, true)
+        .map_err(|error| error.context(format_args!("cannot read {}", input_name(file))))
+}
+
+/// Converts bytes to text. A byte order mark of UTF-8 or UTF-16 overrides `encoding`, and is
+/// removed. Unless the input `has_ended`, it may stop within a character.
+pub(crate) fn decode(bytes: &[u8], encoding: &'static Encoding, has_ended: bool) -> Result<String> {
+    let mut decoder = encoding.new_decoder();
+    let max_len = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(max_len.unwrap_or_default());
+
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, has_ended);
+    if result != DecoderResult::InputEmpty {
+        let line = text.split('\n').count();
+        let message = format!("line {line} is not {}", decoder.encoding().name());
+        return Err(invalid(message).with_hint("save it as UTF-8"));
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use encoding_rs::WINDOWS_1251;
+
+    use super::*;
+
+    #[test]
+    fn text_is_decoded_exactly_or_refused_with_its_line() {
+        let cases: [(&[u8], _, _); 6] = [
+            (b"\xef\xbb\xbf a\r\n", UTF_8, Ok(" a\r\n")),
+            (b"\xff\xfe\xac\x20\n\0", UTF_8, Ok("€\n")),
+            (b"\xfe\xff\x20\xac", WINDOWS_1251, Ok("€")),
+            (b"\xf7\xe0\xe9", WINDOWS_1251, Ok("чай")),
+            (b"\xef\xbf\xbd\ncaf\xe9", UTF_8, Err("line 2 is not UTF-8")),
+            (b"\xff\xfea\0b", UTF_8, Err("line 1 is not UTF-16LE")),
+        ];
+        for (bytes, encoding, expected) in cases {
+            let text = decode(bytes, encoding, true);
+            assert_eq!(text.as_deref().map_err(|error| &*error.message), expected);
+        }
+    }
 }

@@ -8,7 +8,8 @@ use interbot::api::{self, Json};
 use interbot_host::transfer;
 
 use super::catch_up::{Requirement, obstacle};
-use super::format::{Format, Row};
+use super::format::Format;
+use super::row::Row;
 use crate::error::Result;
 use crate::files::create_file;
 use crate::output::{count, millis, now, parse_rfc3339};

@@ -10,7 +10,10 @@ mod export;
 mod facts;
 mod format;
 mod import;
+mod number;
 mod report;
+mod row;
+mod source;
 
 pub(crate) use self::export::ExportArgs;
 pub(crate) use self::facts::ImportFactsArgs;

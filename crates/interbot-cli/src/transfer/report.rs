@@ -24,10 +24,10 @@ pub(super) struct Report {
     skip_rule: &'static str,
 }
 
-#[derive(Serialize)]
-struct Rejection {
-    key: String,
-    error: Error,
+#[derive(Debug, Serialize)]
+pub(super) struct Rejection {
+    pub(super) key: String,
+    pub(super) error: Error,
 }
 
 impl Report {

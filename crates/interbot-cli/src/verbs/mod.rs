@@ -13,7 +13,8 @@ mod status;
 use std::path::Path;
 
 use clap::Args;
-use interbot::api::Json;
+use interbot::api::{ErrorKind, Json};
+use interbot::data::MAX_VALUE_LEN;
 
 #[cfg(feature = "dashboard")]
 pub(crate) use self::data::stored_entry;
@@ -48,7 +49,12 @@ impl ValueArg {
 /// input.
 fn read_value(argument: &str, parse: bool) -> Result<Json> {
     let text = if argument == "-" {
-        read_text(Path::new("-"))?
+        read_text(Path::new("-")).map_err(|error| match error.kind {
+            ErrorKind::TooLarge => {
+                error.context(format_args!("no value may exceed {MAX_VALUE_LEN} bytes"))
+            }
+            _ => error,
+        })?
     } else {
         argument.into()
     };

@@ -10,7 +10,7 @@ use interbot::membership::{InvalidProof, Proof};
 use serde_json::json;
 
 use crate::error::{Result, invalid};
-use crate::files::{create_file, read_bytes};
+use crate::files::{MAX_FILE_LEN, create_file, read_bytes};
 use crate::output::{Output, views};
 use crate::session::Session;
 
@@ -30,7 +30,7 @@ pub(crate) struct VerifyArgs {
 impl VerifyArgs {
     pub(crate) fn execute(&self, output: Output) -> Result<()> {
         let shown = self.file.display();
-        let bytes = read_bytes(&self.file)?;
+        let bytes = read_bytes(&self.file, MAX_FILE_LEN)?;
         let proposal = Proof::verify(&bytes, self.community, self.checkpoint, &RustCrypto)
             .map_err(|error| match error {
                 InvalidProof::UnsupportedVersion(_) => {

@@ -106,6 +106,49 @@ fn malformed_file_writes_nothing() {
 }
 
 #[test]
+fn refusal_of_a_file_names_the_option_that_reads_it() {
+    let bot = TestBot::create("ann");
+    let cases: [(_, &[u8], _); 5] = [
+        (
+            "import a a.csv",
+            b"key,value\na,\x80",
+            "--encoding windows-1252",
+        ),
+        ("import b b.txt", b"key;value\nb;c", "--format csv"),
+        ("import c c.csv", br#"{"c": 1}"#, "--format json"),
+        ("import-facts d.txt", br#"{"d": "a => b"}"#, "--format json"),
+        ("import-facts e.csv", b"e => f", "--format infobot"),
+    ];
+    for (line, contents, option) in cases {
+        bot.write(line.rsplit(' ').next().unwrap(), contents);
+        bot.fails(line, 2, option);
+        assert_eq!(bot.json(&format!("{line} {option}"))["written"], 1);
+    }
+    assert_eq!(bot.run("get a a"), "€\n");
+}
+
+#[test]
+fn total_is_imported_if_it_is_a_whole_number_in_every_locale() {
+    let bot = TestBot::create("ann");
+    let rows = "key;value\na;1250.0\nb;1,25E+3\nc;-1,250,000\nd;1,250\ne;1.000\nf;2.5";
+    bot.write("in.csv", rows);
+    bot.fails("import n in.csv --kind counter", 2, "3 entries were not");
+    let totals = ["a", "b", "c"].map(|key| bot.json(&format!("get n {key}")));
+    assert_eq!(totals, [1_250, 1_250, -1_250_000]);
+}
+
+#[test]
+fn endless_input_is_refused_with_its_limit() {
+    let bot = TestBot::create("ann");
+    for (line, limit) in [("put n k -", "65024"), ("migrate -", "8192")] {
+        let zeros = std::fs::File::open("/dev/zero").unwrap();
+        let mut process = Process::spawn(bot.command(line).stdin(zeros));
+        assert_eq!(process.wait(), Some(2));
+        assert!(process.stderr().contains(limit), "{}", process.stderr());
+    }
+}
+
+#[test]
 fn karma_of_two_spellings_is_added_up_once() {
     let bot = TestBot::create("ann");
     bot.write("karma.json", r#"{"Bob": 2, "tea": 1, "bob": 640}"#);

@@ -1,0 +1,197 @@
+//! The fields of a row, which are the same in every format.
+
+use std::fmt;
+use std::ops::Range;
+
+use interbot::api::Json;
+use interbot::{BotId, UnixMillis};
+use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::number;
+use super::report::Rejection;
+use crate::error::{Result, invalid};
+use crate::verbs::Kind;
+
+const FIELDS: [&str; 7] = [
+    "key",
+    "value",
+    "kind",
+    "expires_at",
+    "written_at",
+    "author",
+    "own",
+];
+/// The times that are evidently not milliseconds: a spreadsheet's days or seconds, which would be
+/// before 1974, and microseconds or nanoseconds, which would be after the year 5000.
+const OTHER_UNITS: [Range<u64>; 2] = [
+    10_u64.pow(4)..10_u64.pow(11),
+    10_u64.pow(14)..10_u64.pow(19),
+];
+
+/// One entry in a file.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Row {
+    pub(super) key: String,
+    pub(super) value: Json,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kind: Option<Kind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) expires_at: Option<UnixMillis>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) written_at: Option<UnixMillis>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) author: Option<BotId>,
+    /// `true` if the author is the bot that made the export.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) own: bool,
+}
+
+impl Row {
+    pub(super) const fn new(key: String, value: Json) -> Self {
+        Self {
+            key,
+            value,
+            kind: None,
+            expires_at: None,
+            written_at: None,
+            author: None,
+            own: false,
+        }
+    }
+}
+
+/// A row of a file, or the reason why it alone is not imported.
+pub(super) type ReadRow = std::result::Result<Row, Rejection>;
+
+/// Returns `true` if `spelling` means `name`, as `Expires At` and `expiresAt` mean `expires_at`.
+pub(super) fn is_name(spelling: &str, name: &str) -> bool {
+    let letters = spelling.bytes().filter(|byte| !b" \t_-".contains(byte));
+    let letters = letters.map(|byte| byte.to_ascii_lowercase());
+    letters.eq(name.bytes().filter(|byte| *byte != b'_'))
+}
+
+/// The members of a JSON object, or the cells of a row. A map would hide repeated names, and lose
+/// the order of a log.
+pub(super) struct Fields(pub(super) Vec<(String, Json)>);
+
+impl Fields {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(spelling, _)| is_name(spelling, name))
+    }
+
+    pub(super) fn has_foreign_name(&self) -> bool {
+        let is_known = |spelling| FIELDS.iter().any(|name| is_name(spelling, name));
+        !self.0.iter().all(|(spelling, _)| is_known(spelling))
+    }
+
+    /// Returns `true` if an export has written these fields as a row.
+    pub(super) fn is_exported(&self) -> bool {
+        self.author().is_some() || self.decode("kind") == Ok(Some(Kind::Counter))
+    }
+
+    /// An error here is one of the whole file.
+    pub(super) fn to_row(&self) -> Result<ReadRow> {
+        let missing = |name| invalid(format_args!("a row has no `{name}`"));
+        let key = self.decode("key")?.ok_or_else(|| missing("key"))?;
+        let value = self.get("value")?.ok_or_else(|| missing("value"))?;
+        let row = Row {
+            kind: self.decode("kind")?,
+            author: self.author(),
+            own: self.decode("own")?.unwrap_or(false),
+            ..Row::new(key, value.clone())
+        };
+
+        Ok(match self.times() {
+            Ok((written_at, expires_at)) => Ok(Row {
+                written_at,
+                expires_at,
+                ..row
+            }),
+            Err(error) => Err(Rejection {
+                key: row.key,
+                error,
+            }),
+        })
+    }
+
+    /// Other programs use the name `author` for other things, which are ignored.
+    fn author(&self) -> Option<BotId> {
+        self.decode("author").ok()?
+    }
+
+    /// Returns `written_at` and `expires_at`.
+    fn times(&self) -> Result<(Option<UnixMillis>, Option<UnixMillis>)> {
+        let written_at = self.time("written_at")?;
+        let expires_at = self.time("expires_at")?;
+
+        // An export has milliseconds, however wrong its author's clock was. But an expiry before
+        // the write has been edited.
+        let is_exported = self.is_exported();
+        for (name, time) in [("written_at", written_at), ("expires_at", expires_at)] {
+            if let Some(UnixMillis(number)) = time
+                && OTHER_UNITS.iter().any(|range| range.contains(&number))
+                && !(is_exported && time >= written_at)
+            {
+                return Err(invalid(format_args!(
+                    "`{name}` must be in milliseconds, and {number} is in seconds or another unit"
+                )));
+            }
+        }
+        Ok((written_at, expires_at))
+    }
+
+    fn time(&self, name: &str) -> Result<Option<UnixMillis>> {
+        let is_empty = |value: &Json| matches!(value.as_bytes(), b"null" | br#""""#);
+        let Some(value) = self.get(name)?.filter(|value| !is_empty(value)) else {
+            return Ok(None);
+        };
+        number::time(value).map(Some).ok_or_else(|| {
+            invalid(format_args!(
+                "`{name}` is {value:.40}, and must be Unix milliseconds or a time such as \
+                 2026-01-31T18:00:00Z"
+            ))
+        })
+    }
+
+    fn get(&self, name: &str) -> Result<Option<&Json>> {
+        let mut found = self.0.iter().filter(|(it, _)| is_name(it, name));
+        match (found.next(), found.next()) {
+            (_, Some(_)) => Err(invalid(format_args!("a row has `{name}` twice"))),
+            (first, None) => Ok(first.map(|(_, value)| value)),
+        }
+    }
+
+    fn decode<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        let Some(value) = self.get(name)? else {
+            return Ok(None);
+        };
+        let error = |_| invalid(format_args!("`{name}` cannot be {value:.40}"));
+        value.decode().map_err(error)
+    }
+}
+
+/// Reads a JSON object, and converts it within the parser, so that an error gets its position.
+pub(super) struct ObjectVisitor<T>(pub(super) fn(Fields) -> Result<T>);
+
+impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<T, A::Error> {
+        let members = std::iter::from_fn(|| members.next_entry().transpose());
+        let fields = Fields(members.collect::<std::result::Result<_, _>>()?);
+        self.0(fields).map_err(de::Error::custom)
+    }
+}
+
+pub(super) struct JsonRow(pub(super) ReadRow);
+
+impl<'de> Deserialize<'de> for JsonRow {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        from.deserialize_map(ObjectVisitor(|fields| fields.to_row().map(Self)))
+    }
+}
