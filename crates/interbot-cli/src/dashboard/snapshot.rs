@@ -31,6 +31,8 @@ pub(super) struct Snapshot {
     status: Table,
     /// `true` if the bot can propose and vote.
     is_voter: bool,
+    /// `true` if one yes vote passes a proposal at once.
+    decides_alone: bool,
     /// `true` if the bot can change the shared data.
     is_writer: bool,
     /// The name and value of each rule. Empty if the bot has no ledger.
@@ -72,6 +74,7 @@ struct MemberDetails {
     id: BotId,
     /// The member's name, or the start of its id if it has none.
     name: String,
+    is_reader: bool,
     route: Route,
 }
 
@@ -117,6 +120,7 @@ impl Snapshot {
         proposals.truncate(open + MAX_CLOSED_PROPOSALS);
 
         let status = &facts.status;
+        let health = facts.health.as_ref();
         let local = status.bot.id;
         let is_voter = views::is_voter(status);
         let details = proposals.iter().map(|proposal| {
@@ -138,8 +142,9 @@ impl Snapshot {
             // `Monitor` sets this when a later refresh fails.
             problem: None,
             checks,
-            status: views::status(status, facts.health.as_ref()),
+            status: views::status(status, health),
             is_voter,
+            decides_alone: health.is_some_and(|health| health.thresholds.early_yes == Some(1)),
             // Every member but a reader may write. In a fixed member list, `status.status` is
             // `None`.
             is_writer: status.is_member && status.status != Some(MemberStatus::Reader),
@@ -174,6 +179,7 @@ fn member_details(member: &Member, status: &api::Status) -> MemberDetails {
             true => member.id.short(),
             false => escape(&member.name),
         },
+        is_reader: member.status == Some(MemberStatus::Reader),
         route,
     }
 }

@@ -13,12 +13,43 @@ const ROLES = {
   voter: "voter: also proposes and votes",
 };
 
+/** The cutoffs of a removal or demotion, by the data that they keep. */
 const CUTOFFS = {
-  "": "Void what it writes from now on",
-  none: "Void nothing",
-  "1d": "Void its last day",
-  "7d": "Void its last week",
-  all: "Void all that it has written",
+  now: "What it has written until now",
+  "1d": "What it wrote until a day ago",
+  "7d": "What it wrote until a week ago",
+  none: "All, whenever it is written",
+  all: "Nothing",
+};
+
+const DURING_THE_VOTE =
+  "It serves its users during the vote, and the default keeps what it writes for them. " +
+  `If you expect vandalism, choose "${CUTOFFS.now}".`;
+
+/**
+ * The default cutoff in each situation (M-49.4): what it keeps, the cutoff that it makes
+ * superfluous, and a note for the owner.
+ */
+const DEFAULT_CUTOFFS = {
+  reader: {
+    keeps: "Only what is valid now",
+    replaces: "now",
+    note: "If it has always been a reader, nothing is valid now.",
+  },
+  immediate: {
+    keeps: CUTOFFS.now,
+    replaces: "now",
+    note: "This bot's vote decides at once.",
+  },
+  removal: {
+    keeps: CUTOFFS.none,
+    replaces: "none",
+    note: DURING_THE_VOTE,
+  },
+  demotion: {
+    keeps: "All until the voting period ends",
+    note: DURING_THE_VOTE,
+  },
 };
 
 /** Draws this bot in the middle, and the other members around it. */
@@ -69,12 +100,22 @@ function propose(title, fields, toChange) {
   });
 }
 
-function openMember({ members, member_details, is_voter, is_read_only }, row) {
-  const { id: member, name } = member_details[row];
+/** Returns the choice of a cutoff, whose first option is one of `DEFAULT_CUTOFFS`. */
+function cutoffChoice({ keeps, replaces, note }) {
+  const options = { "": keeps, ...CUTOFFS };
+  delete options[replaces];
+  const control = choice("Its data to keep", "cutoff", options);
+  return element("div", { class: "cutoff" }, control, paragraph("muted", note));
+}
+
+function openMember({ members, member_details, is_voter, decides_alone, is_read_only }, row) {
+  const { id: member, name, is_reader } = member_details[row];
   const subject = () => paragraph("id", member);
-  const cutoffs = () => choice("Its data", "cutoff", CUTOFFS);
+  const cutoffs = (change) =>
+    cutoffChoice(DEFAULT_CUTOFFS[is_reader ? "reader" : decides_alone ? "immediate" : change]);
   const setRole = () =>
-    propose(`Change the role of ${name}`, [subject(), choice("Role", "role", ROLES), cutoffs()],
+    propose(`Change the role of ${name}`,
+      [subject(), choice("Role", "role", ROLES), cutoffs("demotion")],
       ({ role, cutoff }) =>
         ({ type: "set_role", member, role, cutoff: (role === "reader" && cutoff) || null }));
   const rename = () =>
@@ -82,7 +123,7 @@ function openMember({ members, member_details, is_voter, is_read_only }, row) {
       [subject(), field("New name", "input", { name: "name", required: "" })],
       ({ name }) => ({ type: "rename", member, name }));
   const remove = () =>
-    propose(`Remove ${name}`, [subject(), cutoffs()],
+    propose(`Remove ${name}`, [subject(), cutoffs("removal")],
       ({ cutoff }) => ({ type: "remove", member, cutoff: cutoff || null }));
   const actions = [button("Change role", setRole), button("Rename", rename), button("Remove", remove)];
   openDialog(name, [properties(members, row), is_voter && !is_read_only && buttons(actions)]);
