@@ -1,12 +1,15 @@
-//! Keeps a snapshot up to date, also across restarts of the bot.
+//! Takes snapshots when a browser asks for them, also across restarts of the bot.
+//!
+//! A snapshot reads every decision in the ledger, so none is taken while nobody looks.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind};
 use interbot_host::control::Client;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Outcome, Snapshot};
@@ -15,7 +18,7 @@ use crate::error::Result;
 use crate::output::Tone;
 use crate::session::connect;
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// A bot that is frozen keeps its connections open, so only this timeout reveals it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the bot dials its own addresses.
@@ -24,7 +27,9 @@ const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The dashboard's access to the bot.
 pub(super) struct Monitor {
     data_dir: PathBuf,
-    pub(super) snapshots: watch::Receiver<Snapshot>,
+    /// Asks the task for a new snapshot.
+    demand: Arc<Notify>,
+    snapshots: watch::Receiver<Snapshot>,
 }
 
 impl Monitor {
@@ -32,21 +37,34 @@ impl Monitor {
     pub(super) async fn start(data_dir: &Path) -> Result<Self> {
         let snapshot = take_snapshot(&connect(data_dir).await?, data_dir, None).await?;
         let (sender, snapshots) = watch::channel(snapshot);
+        let demand = Arc::new(Notify::new());
 
         let dir = data_dir.to_owned();
+        let task_demand = demand.clone();
         tokio::spawn(async move {
             loop {
-                let Err(error) = follow(&dir, &sender).await;
+                let Err(error) = follow(&dir, &task_demand, &sender).await;
                 let problem = Tone::Bad.cell(format!("Out of date: {error}. Reconnecting."));
                 sender.send_modify(|snapshot| snapshot.problem = Some(problem));
-                sleep(REFRESH_INTERVAL).await;
+                sleep(RECONNECT_DELAY).await;
             }
         });
 
         Ok(Self {
             data_dir: data_dir.into(),
+            demand,
             snapshots,
         })
+    }
+
+    /// Returns a new snapshot or, if the bot does not respond, the latest one with that problem.
+    pub(super) async fn snapshot(&self) -> watch::Ref<'_, Snapshot> {
+        let mut updates = self.snapshots.clone();
+        updates.mark_unchanged();
+        self.demand.notify_one();
+        // This fails only if the task has ended, which it never does.
+        let _ = updates.changed().await;
+        self.snapshots.borrow()
     }
 
     pub(super) async fn perform(&self, action: Action) -> Result<Outcome> {
@@ -54,8 +72,12 @@ impl Monitor {
     }
 }
 
-/// Publishes snapshots until the connection to the bot fails.
-async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Infallible> {
+/// Publishes a snapshot on each `demand`, until the connection to the bot fails.
+async fn follow(
+    data_dir: &Path,
+    demand: &Notify,
+    sender: &watch::Sender<Snapshot>,
+) -> Result<Infallible> {
     let client = connect(data_dir).await?;
 
     // Checking the reachability can take a minute, so it runs beside the refreshes, which use its
@@ -69,9 +91,9 @@ async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Inf
     };
     let refresh = async {
         loop {
+            demand.notified().await;
             let reachability = latest.borrow().clone();
             sender.send_replace(take_snapshot(&client, data_dir, reachability.as_ref()).await?);
-            sleep(REFRESH_INTERVAL).await;
         }
     };
 

@@ -5,7 +5,8 @@ import { showInvitations, showMembers, showProposals, showRequests } from "./mem
 import { button, byId, element, paragraph, prose, request, show, table, without } from "./ui.js";
 
 const REFRESH_INTERVAL_MS = 1000;
-const RESPONSE_TIMEOUT_MS = 10_000;
+/** The server itself waits up to 11 s for a frozen bot, and then reports that. */
+const RESPONSE_TIMEOUT_MS = 15_000;
 const TONES = { ok: "good", warning: "warning", failed: "bad" };
 
 // Move the token out of the address bar. It stays available to this tab.

@@ -92,9 +92,8 @@ impl Handler for Site {
                 )
             }
             (&Method::GET, "/snapshot") => {
-                // The monitor refreshes the snapshot in the background. The flag tells the page
-                // that `perform` will refuse changes.
-                let mut snapshot = json!(*self.monitor.snapshots.borrow());
+                // The flag tells the page that `perform` will refuse changes.
+                let mut snapshot = json!(*self.monitor.snapshot().await);
                 snapshot["is_read_only"] = self.is_read_only.into();
                 json_response(StatusCode::OK, &snapshot)
             }
