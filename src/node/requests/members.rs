@@ -5,10 +5,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Reply, RequestContext, millis};
-use crate::api::{self, Error, ErrorKind, Response};
+use crate::api::text::describe_change;
+use crate::api::{self, Choice, Error, ErrorKind, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
-use crate::protocol::membership::{InvalidTransaction, Ledger};
+use crate::protocol::membership::{Departure, InvalidTransaction, Ledger, Operation};
 
 impl RequestContext<'_> {
     /// Returns an error that explains the situation if this bot is not a member.
@@ -126,7 +127,7 @@ pub(super) fn set(cx: &mut RequestContext<'_>, params: api::SetMembers) -> Resul
 }
 
 pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
-    let checkpoint = cx.ledger()?.tip();
+    let ledger = cx.ledger()?;
     let members = cx.core.members();
     let health = cx.core.machines().health(cx.core.now());
     let health = health.ok_or(InvalidTransaction::NotAMember)?;
@@ -135,6 +136,9 @@ pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
     // Writing to a string cannot fail.
     let _ = health.describe(&mut summary, &|bot| members.named(*bot).to_string());
 
+    let membership = cx.core.machines().membership.iter();
+    let pending = membership.flat_map(|membership| membership.pending_operations());
+
     Ok(api::Health {
         can_decide: health.can_decide(),
         thresholds: health.thresholds,
@@ -142,7 +146,29 @@ pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
         unreachable: members.all_named(&health.unreachable),
         diverged: members.all_named(&health.diverged),
         pending_submissions: health.pending_submissions as u64,
-        checkpoint,
+        pending_summaries: pending.map(|it| describe_operation(ledger, it)).collect(),
+        checkpoint: ledger.tip(),
         summary,
     })
+}
+
+/// Describes an operation of this bot as a phrase, such as `withdraw proposal 4`.
+fn describe_operation(ledger: &Ledger, operation: &Operation) -> String {
+    match operation {
+        Operation::Propose { change, .. } => {
+            format!("propose to {}", describe_change(ledger, change))
+        }
+        Operation::Vote {
+            proposal, choice, ..
+        } => match choice {
+            Choice::Yes => format!("vote yes on proposal {}", proposal.number),
+            Choice::No => format!("vote no on proposal {}", proposal.number),
+        },
+        Operation::Withdraw { proposal } => format!("withdraw proposal {}", proposal.number),
+        Operation::Leave { departure, .. } => match departure {
+            Departure::Resign => "give up the vote".into(),
+            Departure::Exit => "leave the community".into(),
+        },
+        Operation::Activate { .. } => "become a voter".into(),
+    }
 }
