@@ -320,7 +320,7 @@ def test_lost_quorum_is_recovered(bots):
     ann, *lost = bots
     for bot in lost:
         bot.kill()
-    until(lambda: "`interbot recover b1`" in diagnosis(ann, "links"))
+    until(lambda: "`interbot recover b1 -d " in diagnosis(ann, "links"))
     follow = recover([ann])
     expect_working([ann])
 
@@ -387,7 +387,7 @@ def test_owners_that_do_not_vote_are_replaced(bots):
     ann = bots[0]
     decide(bots, "amend voting-period=3s")
     ann.expect_outcome(ann.propose("amend voting-period=7d"), "rejected")
-    assert "`interbot recover b1`" in diagnosis(ann, "votes")
+    assert "`interbot recover b1 -d " in diagnosis(ann, "votes")
     recover([ann])
     decide([ann], "amend voting-period=7d")
 

@@ -8,7 +8,7 @@ use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::config::{Config, ConfigArgs};
 use crate::error::{Context, EXIT_STATUS_HELP, Result};
 use crate::files::named_path;
-use crate::output::{HEADING, Output};
+use crate::output::{HEADING, Output, select_bot};
 use crate::session::Session;
 use crate::verbs::{DataVerb, MembershipVerb, MessagingVerb, StatusVerb};
 use crate::{backup, demo, doctor, keys, run, systemd};
@@ -92,6 +92,8 @@ impl Cli {
     pub(crate) fn from_arguments() -> Self {
         let command = ignore_empty_variables(command());
         let matches = command.help_template(grouped_help()).get_matches();
+        let path = |id: &str| matches.get_one::<PathBuf>(id).map(PathBuf::as_path);
+        select_bot(path("data_dir"), path("config"));
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 

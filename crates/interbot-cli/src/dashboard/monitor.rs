@@ -13,9 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Outcome, Snapshot};
-use crate::doctor::Reachability;
+use crate::doctor::{Finding, Reachability};
 use crate::error::Result;
-use crate::output::Tone;
 use crate::session::connect;
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -44,7 +43,8 @@ impl Monitor {
         tokio::spawn(async move {
             loop {
                 let Err(error) = follow(&dir, &task_demand, &sender).await;
-                let problem = Tone::Bad.cell(format!("Out of date: {error}. Reconnecting."));
+                let problem = Finding::failed(format_args!("Out of date: {error}. Reconnecting."))
+                    .advise("if the bot has stopped, start it with `interbot run`");
                 sender.send_modify(|snapshot| snapshot.problem = Some(problem));
                 sleep(RECONNECT_DELAY).await;
             }

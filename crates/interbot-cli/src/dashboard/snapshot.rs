@@ -10,9 +10,9 @@ use interbot::api::{
 use interbot_host::control::{Client, PastEvent};
 use serde::Serialize;
 
-use crate::doctor::{self, Check, Facts, Reachability};
+use crate::doctor::{self, Check, Facts, Finding, Reachability};
 use crate::error::Result;
-use crate::output::{Cell, Table, Tone, describe_event, escape, id_prefix, label, time, views};
+use crate::output::{Table, Tone, describe_event, escape, id_prefix, label, time, views};
 
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;
@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
     /// The community's description, which may be empty.
     description: String,
     /// The reason why the snapshot is out of date, or `None` if it is current.
-    pub(super) problem: Option<Cell>,
+    pub(super) problem: Option<Finding>,
     /// The checks of `doctor`, the most urgent first.
     checks: Vec<Check>,
     status: Table,

@@ -187,7 +187,7 @@ impl Facts {
         let finding = Finding::failed(&other.message);
         match &self.health {
             Some(health) if other.is_behind => finding.advise(format_args!(
-                "send their owners `{}`",
+                "ask their owners to run `{}`",
                 views::follow_command(&self.status, health.checkpoint)
             )),
             _ => finding.advise(

@@ -18,7 +18,7 @@ pub(crate) use self::community::Facts;
 pub(crate) use self::permissions::permission_problem;
 pub(crate) use self::reachability::Reachability;
 use crate::error::Result;
-use crate::output::{Output, Table, Tone, count, escape, token};
+use crate::output::{Output, Table, Tone, complete_commands, count, escape, token};
 
 /// In the order in which the checks are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -42,7 +42,7 @@ impl Finding {
     fn new(outcome: Outcome, message: impl Display) -> Self {
         Self {
             outcome,
-            message: escape(&message.to_string()),
+            message: escape(&complete_commands(&message.to_string())),
             advice: None,
         }
     }
@@ -55,12 +55,12 @@ impl Finding {
         Self::new(Outcome::Warning, message)
     }
 
-    fn failed(message: impl Display) -> Self {
+    pub(crate) fn failed(message: impl Display) -> Self {
         Self::new(Outcome::Failed, message)
     }
 
-    fn advise(mut self, advice: impl Display) -> Self {
-        self.advice = Some(escape(&advice.to_string()));
+    pub(crate) fn advise(mut self, advice: impl Display) -> Self {
+        self.advice = Some(escape(&complete_commands(&advice.to_string())));
         self
     }
 }

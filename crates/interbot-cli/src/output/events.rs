@@ -2,7 +2,7 @@
 
 use interbot::api::{Event, JoinProgress, MemberRole, Proposal};
 
-use super::{count, escape, label, token, value_text};
+use super::{bot_options, complete_commands, count, escape, label, token, value_text};
 
 /// Describes `event` in one line that is safe to display. Returns `None` for an event that is of no
 /// interest to people.
@@ -114,11 +114,12 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         // names that role (M-53).
         Event::JoinRequested(request) => format!(
             "{} has no vote, and asks the voters to admit {} as a {}. To agree, run \
-             `interbot propose admit {}`.{}",
+             `interbot propose admit {}{}`.{}",
             label(&request.sponsor),
             label(&request.applicant),
             token(&request.role),
             request.applicant.id,
+            bot_options(),
             match request.role {
                 MemberRole::Voter => " That gives it no vote, unless you add `--role voter`.",
                 _ => "",
@@ -142,7 +143,7 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             format!("Caught up on shared data: {added} new, {replaced} changed.")
         }
 
-        Event::Warning(warning) => format!("Warning: {}", warning.message),
+        Event::Warning(warning) => format!("Warning: {}", complete_commands(&warning.message)),
         Event::Lagged { count: dropped } => {
             format!("Skipped {} to keep up.", count(*dropped, "event", "events"))
         }
@@ -154,7 +155,7 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
 
 /// Describes the state of this bot's application, and what to do if it waits for the owner.
 pub(super) fn describe_progress(progress: &JoinProgress) -> String {
-    match &progress.preview {
+    let text = match &progress.preview {
         Some(preview) => format!(
             "{} {} If you trust these voters, run `interbot confirm {}`.",
             progress.message,
@@ -162,7 +163,8 @@ pub(super) fn describe_progress(progress: &JoinProgress) -> String {
             preview.checkpoint
         ),
         None => progress.message.clone(),
-    }
+    };
+    complete_commands(&text)
 }
 
 fn describe_open(proposal: &Proposal) -> String {

@@ -4,6 +4,7 @@
 //! terminal, and `NO_COLOR` disables it. Names, reasons, keys and values come from other members,
 //! so they must pass through [`escape`] or a [`Table`] before they reach a terminal.
 
+mod advice;
 mod events;
 mod table;
 mod text;
@@ -15,6 +16,7 @@ use anstyle::{AnsiColor, Style};
 use interbot::api::{Error, ErrorKind};
 use serde::Serialize;
 
+pub(crate) use self::advice::{bot_options, complete_commands, select_bot, shell_path, shell_word};
 pub(crate) use self::events::describe_event;
 pub(crate) use self::table::{Cell, Table, Tone};
 pub(crate) use self::text::*;
@@ -81,6 +83,7 @@ impl Output {
     }
 
     pub(crate) fn error(self, error: &Error) {
+        let error = complete_error(error.clone());
         if self.json {
             return write_stderr(&escape_json(
                 &serde_json::json!({ "error": error }).to_string(),
@@ -96,10 +99,11 @@ impl Output {
     }
 
     pub(crate) fn warning(self, message: &str) {
+        let message = complete_commands(message);
         self.write_note(&if self.json {
             escape_json(&serde_json::json!({ "warning": message }).to_string())
         } else {
-            format!("{WARNING}warning:{WARNING:#} {}", escape(message))
+            format!("{WARNING}warning:{WARNING:#} {}", escape(&message))
         });
     }
 
@@ -111,7 +115,7 @@ impl Output {
     /// Prints a remark on standard error, unless the output is JSON.
     pub(crate) fn note(self, message: &str) {
         if !self.json {
-            self.write_note(message);
+            self.write_note(&complete_commands(message));
         }
     }
 
@@ -141,6 +145,13 @@ impl Output {
             )),
         }
     }
+}
+
+/// Applies [`complete_commands`] to the message and the hint of `error`.
+pub(crate) fn complete_error(mut error: Error) -> Error {
+    error.message = complete_commands(&error.message);
+    error.hint = error.hint.as_deref().map(complete_commands);
+    error
 }
 
 fn check_write(result: io::Result<()>) -> Result<()> {

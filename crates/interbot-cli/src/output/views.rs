@@ -2,15 +2,16 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    Branch, Checkpoint, CounterEntry, Entry, Health, JoinPhase, JoinRequest, LinkState, LogRecord,
-    Member, MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal,
-    ProposalOutcome, ProposalSubject, Revision, Status, SyncPhase,
+    Branch, Checkpoint, CounterEntry, Entry, Health, InvitedRole, JoinPhase, JoinRequest,
+    LinkState, LogRecord, Member, MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer,
+    Presence, Proposal, ProposalOutcome, ProposalSubject, Revision, Status, SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
 
 use super::events::describe_progress;
 use super::{
-    Cell, Table, Tone, count, duration, id_prefix, label, labels, now, time, token, value_text,
+    Cell, Table, Tone, complete_commands, count, duration, id_prefix, label, labels, now,
+    shell_word, time, token, value_text,
 };
 
 /// Shows the state of a bot. `health` is `None` if the bot has no ledger.
@@ -52,7 +53,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         .chain(others.map(|other| &other.message))
         .chain(&status.clock_warning)
         .chain(&status.paused)
-        .map(|message| ("Problem", Tone::Bad.cell(message)))
+        .map(|message| ("Problem", problem(message)))
         .collect();
 
     rows.extend([
@@ -72,13 +73,18 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         let summary = &health.summary;
         let voting = match health.can_decide {
             true => Tone::Good.cell(summary),
-            false => Tone::Bad.cell(format!("{summary} `interbot doctor` has the next step.")),
+            false => problem(&format!("{summary} `interbot doctor` has the next step.")),
         };
         rows.push(("Voting", voting));
     }
     rows.push(("Version", status.version.as_str().into()));
     rows.push(("Uptime", duration(status.uptime_ms).into()));
     Table::properties(rows)
+}
+
+/// Returns a cell for a message that may advise a command.
+fn problem(message: &str) -> Cell {
+    Tone::Bad.cell(complete_commands(message))
 }
 
 pub(crate) fn branch(
@@ -95,7 +101,10 @@ pub(crate) fn branch(
 /// Returns the command with which another bot fetches `checkpoint` from this one.
 pub(crate) fn follow_command(status: &Status, checkpoint: Checkpoint) -> String {
     match status.addresses.first() {
-        Some(address) => format!("interbot follow {checkpoint} {}@{address}", status.bot.id),
+        Some(address) => {
+            let source = shell_word(&format!("{}@{address}", status.bot.id), "ID@HOST:PORT");
+            format!("interbot follow {checkpoint} {source}")
+        }
         None => format!("interbot follow {checkpoint}"),
     }
 }
@@ -113,7 +122,7 @@ pub(crate) fn membership(status: &Status) -> Cell {
             Tone::Bad.cell(&joining.message)
         }
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
-        None => Tone::Bad.cell("not a member; to return, give `interbot migrate -` an invitation"),
+        None => problem("not a member; to return, give `interbot migrate -` an invitation"),
     }
 }
 
@@ -303,6 +312,20 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Height", proposal.height.to_string().into()),
     ]);
     Table::properties(rows)
+}
+
+/// Says what to do with a new invitation.
+pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> String {
+    let expiry = time(expires_at);
+    let effect = match role {
+        // This only leads a bot that is a member already back to the community.
+        InvitedRole::Rejoin => format!(
+            "Until {expiry}, a member that still has its key can return with this. It admits no \
+             new member."
+        ),
+        _ => format!("Send this privately. It admits one bot until {expiry}."),
+    };
+    format!("{effect} Ask the bot's owner to run `interbot join -`, and to paste it.")
 }
 
 pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use crate::error::Result;
 use crate::log_queue::LogQueue;
-use crate::output::{Output, Tone, describe_event, escape_lines, now, time, views};
+use crate::output::{
+    Output, Tone, bot_options, complete_commands, describe_event, escape_lines, now, time, views,
+};
 
 /// Queues each entry as JSON, and as text that is empty if people need not see it.
 #[derive(Clone)]
@@ -26,9 +28,10 @@ impl Log {
 
     /// Logs a message of the program itself.
     pub(super) fn notice(&self, message: &str) {
+        let message = complete_commands(message);
         self.entry(
             json!({ "type": "notice", "message": message }),
-            Some(escape_lines(message)),
+            Some(escape_lines(&message)),
         );
     }
 
@@ -73,8 +76,9 @@ async fn vote_prompt(bot: &Bot, event: &Event) -> Option<String> {
     let is_due = proposal.own_vote.is_none() && views::is_voter(&bot.status().await.ok()?);
     is_due.then(|| {
         format!(
-            " Vote with `interbot vote {} yes` or `no`.",
-            proposal.number
+            " Vote with `interbot vote {} yes{}` or `no`.",
+            proposal.number,
+            bot_options()
         )
     })
 }

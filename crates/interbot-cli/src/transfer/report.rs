@@ -6,7 +6,7 @@ use interbot::api::{Error, RejectedEntry};
 use serde::Serialize;
 
 use crate::error::{Result, invalid};
-use crate::output::{count, escape};
+use crate::output::{complete_error, count, escape};
 use crate::session::Session;
 
 /// Maximum number of rejected entries that the report for people lists.
@@ -54,6 +54,7 @@ impl Report {
     }
 
     pub(super) fn reject(&mut self, key: String, error: Error) {
+        let error = complete_error(error);
         self.rejected.push(Rejection { key, error });
     }
 

@@ -30,8 +30,9 @@ impl SourceArgs {
         let bytes = read_bytes(&self.file, MAX_FILE_LEN)?;
         if bytes.starts_with(b"SQLite format 3\0") {
             return Err(
-                invalid(format_args!("{} is a database", self.file.display()))
-                    .with_hint("to read Limnoria's, send its plugin `interbot import CHANNEL`"),
+                invalid(format_args!("{} is a database", self.file.display())).with_hint(
+                    "to read Limnoria's, ask its plugin to run `interbot import CHANNEL`",
+                ),
             );
         }
         decode(&bytes, self.encoding, true).map_err(|error| {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::error::{Result, invalid};
 use crate::files::{MAX_FILE_LEN, create_file, read_bytes};
-use crate::output::{Output, views};
+use crate::output::{Output, shell_word, views};
 use crate::session::Session;
 
 #[derive(Args)]
@@ -57,7 +57,7 @@ pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> 
     // A mistyped name must not overwrite a key.
     create_file(file, &bytes)?;
 
-    let shown = file.display();
+    let shown = shell_word(&file.to_string_lossy(), "FILE");
     let community = &proof.community;
     let checkpoint = proof.checkpoint;
     let result = json!({ "proposal": proposal, "community": community, "checkpoint": checkpoint });

@@ -5,7 +5,7 @@ use clap::Subcommand;
 use interbot::api::{self, Checkpoint, RecoveryPreview};
 
 use crate::error::Result;
-use crate::output::{escape_lines, views};
+use crate::output::{bot_options, complete_commands, escape_lines, views};
 use crate::session::Session;
 
 #[derive(Subcommand)]
@@ -54,13 +54,15 @@ impl RecoveryVerb {
                 let text = format!(
                     "This bot follows the checkpoint. Back it up again, because an older backup \
                      would undo this. Its unused invitations are void. A bot that `interbot \
-                     members` does not list needs a new one, for `interbot migrate -`.\nThis bot \
-                     exchanges no data with members that are still on the old branch until their \
-                     owners run:\n\n    {}",
+                     members` does not list needs a new one, to run `interbot migrate -` with.\n\
+                     This bot exchanges no data with members that are still on the old branch until \
+                     their owners run:\n\n    {}",
                     views::follow_command(&status, checkpoint)
                 );
                 session
-                    .show(api::ConfirmCheckpoint::new(checkpoint), |()| text)
+                    .show(api::ConfirmCheckpoint::new(checkpoint), |()| {
+                        complete_commands(&text)
+                    })
                     .await
             }
         }
@@ -69,8 +71,9 @@ impl RecoveryVerb {
 
 fn describe(preview: &RecoveryPreview) -> String {
     format!(
-        "{}\nNothing has changed yet. If you trust these voters, run:\n\n    interbot confirm {}",
+        "{}\nNothing has changed yet. If you trust these voters, run:\n\n    interbot confirm {}{}",
         escape_lines(&preview.summary.join("\n")),
-        preview.checkpoint
+        preview.checkpoint,
+        bot_options()
     )
 }

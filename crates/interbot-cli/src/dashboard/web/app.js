@@ -52,10 +52,7 @@ function banner(tone, message, advice, action, also) {
 
 /** Leads with the first check that is not passed. The server lists causes before their effects. */
 function showProblem({ problem, checks }) {
-  if (problem) {
-    const advice = "if the bot has stopped, start it with `interbot run`";
-    return show("problem", banner("bad", problem.text, advice));
-  }
+  if (problem) return show("problem", banner("bad", problem.message, problem.advice));
   const [first, ...others] = checks.filter(({ outcome }) => outcome !== "ok");
   if (!first) return show("problem", banner("good", "All checks pass."));
   const failures = others.filter(({ outcome }) => outcome === "failed");

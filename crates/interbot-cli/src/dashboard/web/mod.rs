@@ -20,7 +20,7 @@ use subtle::ConstantTimeEq;
 use super::{Action, Monitor, Outcome};
 use crate::error::{Result, invalid};
 use crate::http::{self, Handler, Response, respond, text};
-use crate::output::Output;
+use crate::output::{Output, complete_error};
 
 /// Maximum size in bytes of an action. It allows for the longest value, with escapes.
 const MAX_BODY_LEN: usize = 256 << 10;
@@ -99,7 +99,7 @@ impl Handler for Site {
             }
             (&Method::POST, "/action") => match self.perform(request).await {
                 Ok(outcome) => json_response(StatusCode::OK, &outcome),
-                Err(error) => json_response(StatusCode::BAD_REQUEST, &error),
+                Err(error) => json_response(StatusCode::BAD_REQUEST, &complete_error(error)),
             },
             _ => text(StatusCode::NOT_FOUND, "not found"),
         };
