@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use interbot::BotId;
 use interbot::api::{
     self, Event, JoinRequest, Member, MemberStatus, NamespaceInfo, OpenInvitation, Presence,
     ProposalId,
 };
+use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
 use serde::Serialize;
 
 use crate::doctor::{self, Check, Facts, Finding, Reachability};
 use crate::error::Result;
-use crate::output::{Table, Tone, describe_event, escape, id_prefix, label, time, views};
+use crate::output::{Table, Tone, describe_event, escape, id_prefix, label, now, time, views};
 
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;
@@ -20,6 +20,8 @@ const MAX_CLOSED_PROPOSALS: usize = 50;
 /// Everything that the dashboard shows without being asked. All text is safe to display.
 #[derive(Serialize)]
 pub(super) struct Snapshot {
+    /// Everything in the snapshot was read after this time.
+    taken_at: UnixMillis,
     /// The bot's name and short id.
     title: String,
     /// The community's description, which may be empty.
@@ -102,6 +104,7 @@ impl Snapshot {
         data_dir: &Path,
         reachability: Option<&Reachability>,
     ) -> Result<Self> {
+        let taken_at = now();
         let facts = Facts::gather(client).await?;
         let namespaces = client.request(api::ListNamespaces::new()).await?;
         // The next two requests fail on a bot without a ledger, which has neither rules nor
@@ -137,6 +140,7 @@ impl Snapshot {
 
         let members = facts.members.iter();
         Ok(Self {
+            taken_at,
             title: escape(&label(&status.bot)),
             description: escape(&status.description),
             // `Monitor` sets this when a later refresh fails.

@@ -50,9 +50,15 @@ function banner(tone, message, advice, action, also) {
   return element("div", { class: `banner is-${tone}` }, text, action);
 }
 
+/** Leads with the reason why the rest of the page is out of date. */
+function showStale(message, advice) {
+  document.body.classList.add("stale");
+  show("problem", banner("bad", message, advice));
+}
+
 /** Leads with the first check that is not passed. The server lists causes before their effects. */
 function showProblem({ problem, checks }) {
-  if (problem) return show("problem", banner("bad", problem.message, problem.advice));
+  if (problem) return showStale(problem.message, problem.advice);
   const [first, ...others] = checks.filter(({ outcome }) => outcome !== "ok");
   if (!first) return show("problem", banner("good", "All checks pass."));
   const failures = others.filter(({ outcome }) => outcome === "failed");
@@ -86,7 +92,24 @@ function showChecks({ checks }) {
   show("checks", element("ul", {}, checks.map(item)));
 }
 
+/** Explains why the page lacks some of its buttons. */
+function describeAccess({ is_read_only, is_writer, is_voter, rules }) {
+  if (is_read_only) return "This dashboard is read-only.";
+  if (!is_writer) return "This bot can neither write nor vote, so its dashboard is read-only.";
+  // A community with a fixed member list has no rules, and no votes.
+  if (!is_voter && rules.length > 0) return "This bot has no vote, so proposals are read-only here.";
+}
+
+function showRules({ rules }) {
+  const rows = rules.map(([name, text]) => [{ text: name, tone: "muted" }, { text, tone: "normal" }]);
+  byId("rulebook").hidden = rows.length === 0;
+  show("rules", table({ header: [], rows }));
+}
+
 function showSnapshot(snapshot) {
+  const hasRecovered = document.body.classList.contains("stale") && !snapshot.problem;
+  document.body.classList.remove("stale");
+  show("as-of", `What follows is as of ${new Date(snapshot.taken_at).toLocaleString()}.`);
   const { name } = snapshot.member_details.find(({ route }) => route === "local") ?? {};
   document.title = `${name ?? snapshot.title} - interbot`;
   document.body.classList.toggle("read-only", snapshot.is_read_only);
@@ -94,6 +117,7 @@ function showSnapshot(snapshot) {
   document.body.classList.toggle("no-write", !snapshot.is_writer);
   show("title", name ?? snapshot.title);
   show("description", snapshot.description);
+  show("access", describeAccess(snapshot));
   showProblem(snapshot);
   showDue(snapshot);
   showChecks(snapshot);
@@ -101,6 +125,8 @@ function showSnapshot(snapshot) {
   showProposals(snapshot);
   showInvitations(snapshot);
   showRequests(snapshot);
+  showRules(snapshot);
+  if (hasRecovered) dataBrowser.reload();
   dataBrowser.showNamespaces(snapshot);
   show("events", table(snapshot.events, { isProse: true }));
   const columns = ["Peer", "State", "Path", "Address", "Age", "RTT", "Sent", "Received"];
@@ -112,16 +138,14 @@ function showSnapshot(snapshot) {
 
 function showSilence() {
   const advice = "if you reach it through a tunnel, restart the tunnel";
-  show("problem", banner("bad", "Out of date: `interbot web` does not respond.", advice));
+  showStale("Out of date: `interbot web` does not respond.", advice);
 }
 
 async function refresh() {
   // A stalled tunnel keeps the request open, so only a timer reveals it. The request goes on,
   // because a line may also just be slow.
   const timer = setTimeout(showSilence, RESPONSE_TIMEOUT_MS);
-  const snapshot = await request("snapshot").catch((error) => {
-    show("problem", banner("bad", error.message));
-  });
+  const snapshot = await request("snapshot").catch((error) => showStale(error.message));
   clearTimeout(timer);
   setTimeout(refresh, REFRESH_INTERVAL_MS);
   if (snapshot) showSnapshot(snapshot);

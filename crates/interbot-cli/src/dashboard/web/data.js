@@ -29,7 +29,7 @@ const amountField = () =>
 /** The part of the page that lists the keys of one namespace, and opens dialogs to change them. */
 export class DataBrowser {
   /** Reads the current page of keys again. */
-  #reload = () => {};
+  reload = () => {};
   /** The namespace of a key that was just added. It is selected as soon as the bot lists it. */
   #awaited;
   /** The namespace whose keys were last requested. */
@@ -84,7 +84,7 @@ export class DataBrowser {
 
   /** Shows the page of keys at `cursor`. By default, that is the first one for the form's query. */
   #browse(cursor, query = { ...selected(), prefix: byId("prefix").value }) {
-    this.#reload = () => this.#browse(cursor, query);
+    this.reload = () => this.#browse(cursor, query);
 
     // On a slow line, the previous keys would otherwise stay under the new name for a while.
     if (optionValue(query) !== this.#browsed) this.#clear(paragraph("muted", "Loading…"));
@@ -135,7 +135,7 @@ export class DataBrowser {
       verb: "Save",
       toAction: ({ text, format }) =>
         ({ type: "put", ...target, text, is_json: format === "json", expires_at }),
-      onDone: () => this.#reload(),
+      onDone: () => this.reload(),
     });
   }
 
@@ -143,7 +143,7 @@ export class DataBrowser {
     openDialog(`Add to ${title}`, amountField(), {
       verb: "Add",
       toAction: ({ amount }) => ({ type: "increment", namespace, key, amount: Number(amount) }),
-      onDone: () => this.#reload(),
+      onDone: () => this.reload(),
     });
   }
 
@@ -155,7 +155,7 @@ export class DataBrowser {
     openDialog(`Delete ${title}?`, paragraph("", effect), {
       verb: "Delete",
       toAction: () => ({ type: "delete", ...target }),
-      onDone: () => this.#reload(),
+      onDone: () => this.reload(),
     });
   }
 
@@ -199,7 +199,7 @@ export class DataBrowser {
           : { type: "put", namespace, kind, key, text, is_json: format === "json", seen },
       onDone: (values) => {
         this.#awaited = optionValue(values);
-        this.#reload();
+        this.reload();
       },
     });
   }

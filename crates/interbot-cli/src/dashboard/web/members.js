@@ -148,7 +148,7 @@ function openProposal({ id, table: details, can_vote, own_vote, can_withdraw }, 
   return element(
     "article",
     {},
-    table(without(details, "Subject", "Height"), { isProse: true }),
+    table(without(details, "Height"), { isProse: true }),
     !isReadOnly &&
       buttons(
         ["yes", "no"]

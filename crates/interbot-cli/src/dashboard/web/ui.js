@@ -198,6 +198,8 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone 
     confirm.disabled = false;
   };
   if (!dialog.open) dialog.showModal();
+  byId("dialog-title").focus();
+  dialog.scrollTop = 0;
 }
 
 export function showReceipt(message) {
