@@ -8,7 +8,7 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Table, escape, escape_json, is_unsafe, label, time, views};
+use crate::output::{Cell, Table, escape, escape_json, is_unsafe, label, time, views};
 use crate::verbs::{apply_rules, parse_cutoff, stored_entry};
 
 /// The number of keys on one page of the data browser.
@@ -63,8 +63,11 @@ pub(super) enum Action {
         text: String,
         is_json: bool,
         expires_at: Option<UnixMillis>,
-        /// If given, a value is replaced only if this has the warning about it.
-        seen: Option<Vec<String>>,
+        /// `true` if the owner takes the key to have a value.
+        #[serde(default)]
+        is_edit: bool,
+        /// A value is replaced, or a deletion undone, only if this has the warning about that.
+        seen: Vec<String>,
     },
     Delete {
         namespace: String,
@@ -74,7 +77,10 @@ pub(super) enum Action {
     Increment {
         namespace: String,
         key: String,
-        amount: i64,
+        /// An integer as the owner has typed it, because JavaScript would round a large one.
+        amount: String,
+        /// If given, this may repeat an increment, and must have the warning with the present total.
+        seen: Option<Vec<String>>,
     },
 }
 
@@ -139,6 +145,8 @@ pub(super) enum Outcome {
         keys: Vec<String>,
         /// The author of each row. Counters have none.
         authors: Vec<BotId>,
+        /// The expiry of each row. Counters have none.
+        expiries: Vec<Cell>,
         /// The cursor of the next page, or `None` if this is the last.
         next: Option<String>,
     },
@@ -150,6 +158,13 @@ pub(super) enum Outcome {
         text: String,
         is_json: bool,
         expires_at: Option<UnixMillis>,
+        /// The warning about replacing this very value, which the owner need not be given.
+        seen: Vec<String>,
+    },
+    Saved {
+        /// The key as it is stored, not escaped.
+        key: String,
+        message: String,
     },
     Receipt {
         message: String,
@@ -225,6 +240,7 @@ impl Action {
                 text,
                 is_json,
                 expires_at,
+                is_edit,
                 seen,
             } => {
                 // Plain text is stored as a JSON string, even if it looks like a number or an
@@ -233,20 +249,24 @@ impl Action {
                     true => Json::parse(&text)?,
                     false => Json::encode(&text)?,
                 };
-                let message = format!("Saved {key}.");
+                let message = escape(&format!("Saved {key}."));
                 let (key, value) = stored_entry(&namespace, kind, &key, &value)?;
-                if let Some(seen) = seen
-                    && let Some(warning) = replacement(client, &namespace, kind, &key).await?
-                    && !seen.contains(&warning)
-                {
+
+                let request = api::Get::new(&namespace, &key).with_kind(kind);
+                let warning = match client.request(request).await? {
+                    Some(entry) => Some(replacement_warning(&entry)),
+                    None => is_edit.then(|| deletion_warning(&key)),
+                };
+                if let Some(warning) = warning.filter(|warning| !seen.contains(warning)) {
                     let warnings = vec![warning];
                     return Ok(Outcome::Warnings { warnings });
                 }
-                let request = api::Put::new(namespace, key, value)
+
+                let request = api::Put::new(namespace, &key, value)
                     .with_kind(kind)
                     .with_expires_at(expires_at);
                 client.request(request).await?;
-                confirmation(&message)
+                Outcome::Saved { key, message }
             }
             Self::Delete {
                 namespace,
@@ -263,13 +283,8 @@ impl Action {
                 namespace,
                 key,
                 amount,
-            } => {
-                let value = Json::encode(&amount)?;
-                let (key, _) = stored_entry(&namespace, MergeKind::Counter, &key, &value)?;
-                let request = api::Increment::new(namespace, key.clone(), amount);
-                let total = client.request(request).await?;
-                confirmation(&format!("{key} is now {total}."))
-            }
+                seen,
+            } => increment(client, &namespace, &key, &amount, seen).await?,
 
             Self::Revoke { invitation } => {
                 client
@@ -282,20 +297,58 @@ impl Action {
     }
 }
 
-/// Returns a warning if writing `key` would replace a value.
-async fn replacement(
+/// Returns the warning about replacing `entry`. It has the whole value, so that the owner's consent
+/// does not extend to a later one.
+fn replacement_warning(entry: &api::Entry) -> String {
+    let api::Entry { key, value, .. } = entry;
+    let author = label(&entry.author);
+    let expiry = entry.expires_at.map(|at| format!(", until {}", time(at)));
+    let expiry = expiry.unwrap_or_default();
+    escape(&format!(
+        "{key} already has a value by {author}{expiry}. Saving replaces it. It is now: {value}"
+    ))
+}
+
+fn deletion_warning(key: &str) -> String {
+    escape(&format!(
+        "{key} has been deleted or has expired meanwhile. Saving adds it again."
+    ))
+}
+
+async fn increment(
     client: &Client,
     namespace: &str,
-    kind: MergeKind,
     key: &str,
-) -> Result<Option<String>> {
-    let request = api::Get::new(namespace, key).with_kind(kind);
-    Ok(client.request(request).await?.map(|entry| {
-        let author = label(&entry.author);
-        escape(&format!(
-            "{key} already has a value by {author}. Saving replaces it."
+    amount: &str,
+    seen: Option<Vec<String>>,
+) -> Result<Outcome> {
+    let amount: i64 = amount.trim().parse().map_err(|_| {
+        invalid(format_args!(
+            "The amount must be a whole number in digits, from {} to {}.",
+            i64::MIN,
+            i64::MAX
         ))
-    }))
+    })?;
+    let (key, _) = stored_entry(namespace, MergeKind::Counter, key, &Json::encode(&amount)?)?;
+
+    if let Some(seen) = seen {
+        let total = client
+            .request(api::GetCounter::new(namespace, &key))
+            .await?;
+        let warning = escape(&format!(
+            "{key} is now {total}. Your earlier change may have been made, so add {amount} only if \
+             this total lacks it."
+        ));
+        if !seen.contains(&warning) {
+            let warnings = vec![warning];
+            return Ok(Outcome::Warnings { warnings });
+        }
+    }
+
+    let request = api::Increment::new(namespace, &key, amount);
+    let total = client.request(request).await?;
+    let message = escape(&format!("{key} is now {total}."));
+    Ok(Outcome::Saved { key, message })
 }
 
 /// Reads one page of a namespace. Counters have a request and a table of their own.
@@ -315,6 +368,7 @@ async fn browse(
         return Ok(Outcome::Page {
             table: views::counters(&page.items),
             authors: Vec::new(),
+            expiries: Vec::new(),
             keys: page.items.into_iter().map(|entry| entry.key).collect(),
             next: page.next,
         });
@@ -329,6 +383,11 @@ async fn browse(
     Ok(Outcome::Page {
         table: views::entries(&page.items),
         authors: page.items.iter().map(|entry| entry.author.id).collect(),
+        expiries: page
+            .items
+            .iter()
+            .map(|entry| views::optional_time(entry.expires_at))
+            .collect(),
         keys: page.items.into_iter().map(|entry| entry.key).collect(),
         next: page.next,
     })
@@ -393,6 +452,7 @@ fn editable(entry: Option<api::Entry>) -> Outcome {
     Outcome::Value {
         text,
         is_json,
+        seen: entry.iter().map(replacement_warning).collect(),
         expires_at: entry.and_then(|entry| entry.expires_at),
     }
 }

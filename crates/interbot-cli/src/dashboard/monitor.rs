@@ -20,6 +20,8 @@ use crate::session::connect;
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// A bot that is frozen keeps its connections open, so only this timeout reveals it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the 10 s for which a proposal or vote waits for its commit.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval at which the bot dials its own addresses.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
@@ -67,8 +69,15 @@ impl Monitor {
         self.snapshots.borrow()
     }
 
+    /// Fails with [`ErrorKind::Timeout`] if the bot may have performed the action without replying.
     pub(super) async fn perform(&self, action: Action) -> Result<Outcome> {
-        action.perform(&connect(&self.data_dir).await?).await
+        let client = connect(&self.data_dir).await?;
+        let message = match timeout(ACTION_TIMEOUT, action.perform(&client)).await {
+            Ok(Err(error)) if error.kind == ErrorKind::Stopped => "The bot has stopped.",
+            Ok(result) => return result,
+            Err(_) => "The bot does not respond.",
+        };
+        Err(Error::new(ErrorKind::Timeout, message))
     }
 }
 

@@ -450,7 +450,7 @@ pub(crate) fn history(revisions: &[Revision]) -> Table {
     )
 }
 
-fn optional_time(at: Option<UnixMillis>) -> Cell {
+pub(crate) fn optional_time(at: Option<UnixMillis>) -> Cell {
     // An imported value of unknown age is dated 0.
     Tone::Muted.cell(at.filter(|at| at.0 > 0).map_or("-".into(), time))
 }

@@ -59,7 +59,7 @@ fn read_only_dashboard_browses_but_changes_nothing() {
     for action in [
         json!({ "type": "invite", "role": "voter" }),
         json!({ "type": "propose", "change": rename, "reason": "" }),
-        json!({ "type": "increment", "namespace": "karma", "key": "rust", "amount": 1 }),
+        json!({ "type": "increment", "namespace": "karma", "key": "rust", "amount": "1" }),
         json!({ "type": "delete", "namespace": "karma", "kind": "counter", "key": "rust" }),
     ] {
         assert!(perform(action).contains("read-only"));
@@ -81,7 +81,7 @@ fn entry_for_the_chat_is_normalised_or_refused() {
     let fact = json!(interbot_chat::Fact::new("Tea", "hot", "ann")).to_string();
     let facts = json!({ "type": "browse", "namespace": "chat-facts", "kind": "last_writer_wins", "prefix": "" });
     let karma =
-        json!({ "type": "increment", "namespace": "chat-karma", "key": "Tea", "amount": 2 });
+        json!({ "type": "increment", "namespace": "chat-karma", "key": "Tea", "amount": "2" });
 
     for (action, expected) in [
         (put("notes", "hot", false), "Saved Tea."),

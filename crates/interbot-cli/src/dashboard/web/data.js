@@ -2,7 +2,7 @@
 
 import {
   button, buttons, byId, choice, element, field, openDialog, paragraph, perform, request, show,
-  showReceipt, table,
+  showDialogError, table,
 } from "./ui.js";
 
 const MAP = "last_writer_wins";
@@ -13,10 +13,13 @@ const KINDS = {
   [PER_AUTHOR]: "per-author: each member has its own",
   [COUNTER]: "counter: all amounts add up",
 };
+const COLUMNS = ["Key", "Value", "Total", "Author", "Written", "Expires"];
+const FOREIGN_VALUE = "You have selected another member's value, which only that member can change.";
 const FORMATS = { text: "Text", json: "JSON" };
 
 const selected = () => JSON.parse(byId("namespace").value || "null");
 const optionValue = ({ namespace, kind }) => JSON.stringify({ namespace, kind });
+const counterId = ({ namespace, key }) => JSON.stringify([namespace, key]);
 
 const valueFields = (value, format) => [
   field("Value", "textarea", { name: "text", rows: 5, value }),
@@ -24,14 +27,23 @@ const valueFields = (value, format) => [
 ];
 
 const amountField = () =>
-  field("Amount, which may be negative", "input", { name: "amount", type: "number", value: "1" });
+  field("Amount, which may be negative", "input", { name: "amount", value: "1" });
+
+/** Returns the table of a page of keys, with a column for the expiry if any value has one. */
+function withExpiries({ table: entries, expiries }) {
+  if (expiries.every(({ text }) => text === "-")) return entries;
+  const rows = entries.rows.map((cells, row) => [...cells, expiries[row]]);
+  return { ...entries, header: [...entries.header, "Expires"], rows };
+}
 
 /** The part of the page that lists the keys of one namespace, and opens dialogs to change them. */
 export class DataBrowser {
   /** Reads the current page of keys again. */
   reload = () => {};
-  /** The namespace of a key that was just added. It is selected as soon as the bot lists it. */
-  #awaited;
+  /** A key that was just added. It is shown as soon as the bot lists its namespace. */
+  #added;
+  /** The counters whose latest increment may or may not have been made. */
+  #inDoubt = new Set();
   /** The namespace whose keys were last requested. */
   #browsed;
   /** The name and kind of each namespace. */
@@ -68,83 +80,147 @@ export class DataBrowser {
       select.replaceChildren(...namespaces.rows.map(option));
     }
 
-    if (values.includes(this.#awaited)) {
-      select.value = this.#awaited;
-      this.#awaited = undefined;
-    }
     if (select.value && select.value !== before) this.#browse();
+    this.#showAdded();
+  }
+
+  #showAdded() {
+    if (!this.#added) return;
+    const value = optionValue(this.#added);
+    if (!this.#namespaces.map(optionValue).includes(value)) return;
+    byId("namespace").value = value;
+    this.#browse(this.#added.key);
+    this.#added = undefined;
   }
 
   /** Shows `placeholder` in place of the keys. */
   #clear(placeholder) {
+    byId("previous").hidden = true;
     byId("next").hidden = true;
     show("read-at");
     show("entries", placeholder);
   }
 
-  /** Shows the page of keys at `cursor`. By default, that is the first one for the form's query. */
-  #browse(cursor, query = { ...selected(), prefix: byId("prefix").value }) {
-    this.reload = () => this.#browse(cursor, query);
+  /**
+   * Shows the first page for the form's query. If that lacks the key `wanted`, the prefix is
+   * changed so that it has it.
+   */
+  #browse(wanted) {
+    const query = { ...selected(), prefix: byId("prefix").value };
 
     // On a slow line, the previous keys would otherwise stay under the new name for a while.
     if (optionValue(query) !== this.#browsed) this.#clear(paragraph("muted", "Loading…"));
     this.#browsed = optionValue(query);
 
-    perform("entries", { type: "browse", ...query, cursor }, (page) => {
+    this.#showPage(query, [], ({ keys }) => {
+      const row = keys.indexOf(wanted);
+      if (row >= 0) {
+        byId("entries").querySelectorAll("tbody tr")[row].scrollIntoView({ block: "nearest" });
+      } else if (wanted) {
+        byId("prefix").value = wanted;
+        this.#browse();
+      }
+    });
+  }
+
+  /** Shows a page from its top. `cursors` are those of the pages after the first, up to this one. */
+  async #showPage(query, cursors, onShown) {
+    this.reload = () => this.#read(query, cursors);
+    const page = await this.reload();
+    if (!page) return;
+    byId("entries").scrollTop = 0;
+    onShown?.(page);
+  }
+
+  #read(query, cursors) {
+    return perform("entries", { type: "browse", ...query, cursor: cursors.at(-1) }, (page) => {
       const { table: entries, keys, authors, next } = page;
-      show("read-at", `As of ${new Date().toLocaleString()}. Press Show to read the keys again.`);
+      const time = new Date().toLocaleString();
+      const number = cursors.length > 0 || next ? ` This is page ${cursors.length + 1}.` : "";
+      show("read-at", `As of ${time}. Press Show to read the keys again.${number}`);
+      byId("previous").hidden = cursors.length === 0;
+      byId("previous").onclick = () => this.#showPage(query, cursors.slice(0, -1));
       byId("next").hidden = !next;
-      byId("next").onclick = () => this.#browse(next, query);
+      byId("next").onclick = () => this.#showPage(query, [...cursors, next]);
 
       const { namespace, kind } = query;
       const onSelect = (row) => {
-        const canChange = kind !== PER_AUTHOR || authors[row] === this.#ownId;
-        this.#openKey({ namespace, kind, key: keys[row] }, entries.rows[row][0].text, canChange);
+        const target = { namespace, kind, key: keys[row] };
+        const [title, total] = entries.rows[row].map(({ text }) => text);
+        if (kind === COUNTER) this.#openCounter(target, title, `Its total was ${total} at ${time}.`);
+        else this.#openValue(target, title, kind !== PER_AUTHOR || authors[row] === this.#ownId);
       };
-      return table(entries, { columns: ["Key", "Value", "Total", "Author", "Written"], onSelect });
+      return table(withExpiries(page), { columns: COLUMNS, onSelect });
     });
   }
 
   /** Shows the history of a key, and the ways to change it. `title` is the key, escaped. */
-  #openKey(target, title, canChange) {
-    const isCounter = target.kind === COUNTER;
-    const edit = () => this.#edit(target, title).catch((error) => showReceipt(error.message));
-    const change = isCounter
-      ? button("Add to it", () => this.#increment(target, title))
-      : button("Edit", edit);
-    const remove = button("Delete", () => this.#delete(target, title));
-    const note = "You have selected another member's value, which only that member can change.";
-    const actions = canChange ? buttons(change, remove) : paragraph("muted", note);
-    openDialog(title, [
+  #openValue(target, title, canChange) {
+    // By the time of the response, the owner may be typing in another dialog.
+    const edit = () =>
+      request("action", { type: "get", ...target }).then(
+        (value) => isShown() && this.#edit(target, title, value),
+        (error) => isShown() && showDialogError(error),
+      );
+    const actions = canChange
+      ? buttons(button("Edit", edit), button("Delete", () => this.#delete(target, title)))
+      : paragraph("muted", FOREIGN_VALUE);
+    const isShown = openDialog(title, [
       element("div", { id: "history", class: "scroll" }),
       element("div", { class: "writers" }, actions),
     ]);
 
-    // Counters have no history.
-    if (isCounter) return;
     perform("history", { type: "history", ...target }, (history) =>
       table(history.table, { columns: ["Value", "Author", "Written"] }));
   }
 
-  /** Opens a dialog with the current value of a key. Saving it keeps the expiry. */
-  async #edit(target, title) {
-    const { text, is_json, expires_at } = await request("action", { type: "get", ...target });
+  /** Saving keeps the expiry, and asks first if the value is no longer the one that was read. */
+  #edit(target, title, { text, is_json, expires_at, seen: original }) {
     const expiry = expires_at && `It expires on ${new Date(expires_at).toLocaleString()}.`;
     const fields = [...valueFields(text, is_json ? "json" : "text"), paragraph("muted", expiry)];
     openDialog(`Edit ${title}`, fields, {
       verb: "Save",
-      toAction: ({ text, format }) =>
-        ({ type: "put", ...target, text, is_json: format === "json", expires_at }),
+      toAction: ({ text, format }, warnings) => ({
+        type: "put",
+        ...target,
+        text,
+        is_json: format === "json",
+        expires_at,
+        is_edit: true,
+        seen: warnings.length > 0 ? warnings : original,
+      }),
       onDone: () => this.reload(),
     });
   }
 
-  #increment({ namespace, key }, title) {
-    openDialog(`Add to ${title}`, amountField(), {
-      verb: "Add",
-      toAction: ({ amount }) => ({ type: "increment", namespace, key, amount: Number(amount) }),
-      onDone: () => this.reload(),
-    });
+  /** `total` is a sentence, with which the owner can tell whether an increment has been made. */
+  #openCounter(target, title, total) {
+    const increment = () =>
+      openDialog(`Add to ${title}`, [paragraph("muted", total), amountField()], {
+        verb: "Add",
+        toAction: ({ amount }, seen) => this.#incrementAction(target, amount, seen),
+        onDone: () => {
+          this.#inDoubt.delete(counterId(target));
+          this.reload();
+        },
+        onDoubt: (action) => this.#doubt(action),
+      });
+    const remove = () => this.#delete(target, title);
+    const actions = buttons(button("Add to it", increment), button("Delete", remove));
+    openDialog(title, [paragraph("muted", total), element("div", { class: "writers" }, actions)]);
+  }
+
+  /** With `seen`, the server adds nothing until the owner has seen the present total. */
+  #incrementAction({ namespace, key }, amount, seen) {
+    const isRepeat = this.#inDoubt.has(counterId({ namespace, key }));
+    return { type: "increment", namespace, key, amount, seen: isRepeat ? seen : null };
+  }
+
+  /** Notes that `action` has had no reply. Only an increment does harm if it is repeated. */
+  #doubt(action) {
+    if (action.type !== "increment") return;
+    this.#inDoubt.add(counterId(action));
+    return "Show the total";
   }
 
   #delete(target, title) {
@@ -195,12 +271,14 @@ export class DataBrowser {
       verb: "Save",
       toAction: ({ namespace, kind, key, amount, text, format }, seen) =>
         kind === COUNTER
-          ? { type: "increment", namespace, key, amount: Number(amount) }
+          ? this.#incrementAction({ namespace, key }, amount, seen)
           : { type: "put", namespace, kind, key, text, is_json: format === "json", seen },
-      onDone: (values) => {
-        this.#awaited = optionValue(values);
-        this.reload();
+      onDone: (values, { key }) => {
+        this.#inDoubt.delete(counterId(values));
+        this.#added = { ...values, key };
+        this.#showAdded();
       },
+      onDoubt: (action) => this.#doubt(action),
     });
   }
 }

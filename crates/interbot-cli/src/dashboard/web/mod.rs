@@ -4,6 +4,7 @@
 //! Browsers add no credentials by themselves, so other sites can neither forge requests nor read
 //! anything through DNS rebinding.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -16,14 +17,18 @@ use interbot::api::{Error, ErrorKind};
 use serde::Serialize;
 use serde_json::json;
 use subtle::ConstantTimeEq;
+use tokio::sync::Mutex;
 
 use super::{Action, Monitor, Outcome};
 use crate::error::{Result, invalid};
 use crate::http::{self, Handler, Response, respond, text};
 use crate::output::{Output, complete_error};
 
-/// Maximum size in bytes of an action. It allows for the longest value, with escapes.
-const MAX_BODY_LEN: usize = 256 << 10;
+/// Maximum size in bytes of an action. It allows for the longest value and the one that it
+/// replaces, with escapes.
+const MAX_BODY_LEN: usize = 1 << 20;
+/// The number of changes that are recognised if they arrive again.
+const MAX_RECENT_CHANGES: usize = 64;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -43,6 +48,8 @@ struct Site {
     monitor: Monitor,
     token: String,
     is_read_only: bool,
+    /// The idempotency keys of the latest changes, newest first.
+    recent_changes: Mutex<VecDeque<HeaderValue>>,
 }
 
 /// Prints the dashboard's URL, and serves it until the process ends.
@@ -62,6 +69,7 @@ pub(crate) async fn web(data_dir: &Path, args: &WebArgs, output: Output) -> Resu
         monitor,
         token,
         is_read_only: args.read_only,
+        recent_changes: Mutex::default(),
     };
     match http::serve(&listener, site).await {}
 }
@@ -121,6 +129,7 @@ impl Handler for Site {
 
 impl Site {
     async fn perform(&self, request: Request<Incoming>) -> Result<Outcome> {
+        let key = request.headers().get("idempotency-key").cloned();
         let body = Limited::new(request.into_body(), MAX_BODY_LEN)
             .collect()
             .await
@@ -132,7 +141,22 @@ impl Site {
                 "this dashboard is read-only",
             ));
         }
+        if let Some(key) = key.filter(|_| !action.is_read()) {
+            self.refuse_repetition(key).await?;
+        }
         self.monitor.perform(action).await
+    }
+
+    /// Fails if a change with this `key` has arrived before. A browser resends a request by itself,
+    /// even a POST, if a connection that it has reused ends before the response.
+    async fn refuse_repetition(&self, key: HeaderValue) -> Result<()> {
+        let mut recent = self.recent_changes.lock().await;
+        if recent.contains(&key) {
+            return Err(Error::new(ErrorKind::Timeout, "The reply was lost."));
+        }
+        recent.push_front(key);
+        recent.truncate(MAX_RECENT_CHANGES);
+        Ok(())
     }
 }
 

@@ -1,21 +1,39 @@
 // Requests, tables and dialogs. Text from the server is only ever inserted as text nodes.
 
 const RECEIPT_DURATION_MS = 15_000;
+/** The server itself waits up to 15 s for a frozen bot, and then reports that. */
+const CHANGE_TIMEOUT_MS = 20_000;
+const READS = ["browse", "history", "get"];
 
 export const byId = (id) => document.getElementById(id);
 
-/** Fetches `path`, or posts `action` to it. Throws an error with a message for the owner. */
+/**
+ * Fetches `path`, or posts `action` to it. Throws an error with a message for the owner, whose
+ * `isInDoubt` is `true` if the action may have changed something nevertheless.
+ */
 export async function request(path, action) {
-  const response = await fetch(path, {
-    method: action ? "POST" : "GET",
-    headers: { authorization: `Bearer ${sessionStorage.getItem("token")}` },
-    body: JSON.stringify(action),
-  }).catch(() => {
-    throw new Error("`interbot web` is not reachable.");
-  });
-  const body = await response.json();
-  if (!response.ok) throw new Error([body.message, body.hint].filter(Boolean).join("; "));
-  return body;
+  const isChange = action && !READS.includes(action.type);
+  let response, body;
+  try {
+    response = await fetch(path, {
+      method: action ? "POST" : "GET",
+      headers: {
+        authorization: `Bearer ${sessionStorage.getItem("token")}`,
+        "idempotency-key": `"${Math.random()}"`,
+      },
+      body: JSON.stringify(action),
+      signal: isChange ? AbortSignal.timeout(CHANGE_TIMEOUT_MS) : null,
+    });
+    body = await response.json();
+    if (response.ok) return body;
+  } catch {
+    body = { kind: "timeout", message: "`interbot web` is not reachable." };
+  }
+
+  const isInDoubt = isChange && body.kind === "timeout";
+  const cause = [body.message, body.hint].filter(Boolean).join("; ");
+  const message = isInDoubt ? `${cause} The change may have been made.` : cause;
+  throw Object.assign(new Error(message), { isInDoubt });
 }
 
 function fill(node, { onclick, ...attributes }, children) {
@@ -153,20 +171,23 @@ addEventListener("click", (event) => {
  *
  * If `toAction` is given, the owner can confirm with the button `verb`. The function gets the
  * values of the dialog's fields by their names, and the warnings that the dialog shows. The dialog
- * stays open if the action fails or has new warnings, and `onDone` is called if it succeeds.
+ * stays open if the action fails or has new warnings, and otherwise `onDone` gets the values and
+ * the outcome. If the action is in doubt, `onDoubt` gets it, and can return another `verb`.
+ *
+ * Returns a function that tells whether this dialog is still shown.
  */
-export function openDialog(title, content, { verb = "Confirm", toAction, onDone } = {}) {
+export function openDialog(title, content, { verb = "Confirm", toAction, onDone, onDoubt } = {}) {
   show("receipt");
   show("dialog-title", title);
   show("dialog-error");
   const body = element("div", {}, content);
   byId("dialog-body").replaceChildren(body);
   const confirm = Object.assign(byId("confirm"), { hidden: !toAction });
-  let seen;
+  let seen, verbInDoubt;
   const warn = (warnings) => {
     seen = warnings;
     show("dialog-warnings", seen.map((text) => paragraph("banner is-warning", namesFirst(text))));
-    confirm.textContent = seen.length > 0 ? `${verb} anyway` : verb;
+    confirm.textContent = seen.length > 0 ? `${verb} anyway` : (verbInDoubt ?? verb);
   };
   warn([]);
   // A text field's `change` comes when the button is pressed, and would move it from the pointer.
@@ -176,30 +197,43 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone 
   dialog.firstElementChild.onsubmit = async (event) => {
     event.preventDefault();
     const values = Object.fromEntries(new FormData(event.target));
+    const action = toAction(values, seen);
     confirm.disabled = true;
     try {
-      const { message, warnings } = await request("action", toAction(values, seen));
+      const outcome = await request("action", action);
+      const { message, warnings } = outcome;
       if (!warnings) {
         if (isShown()) dialog.close();
         showReceipt(message);
-        onDone?.(values);
+        onDone?.(values, outcome);
       } else if (isShown()) {
         // With the focus in a field, a second Enter would confirm the warnings unread.
-        byId("dialog-warnings").focus();
         show("dialog-error");
         warn(warnings);
+        byId("dialog-warnings").focus();
       } else {
         showReceipt(`Nothing was changed. ${warnings.join(" ")}`);
       }
     } catch (error) {
-      if (isShown()) show("dialog-error", error.message);
-      else showReceipt(error.message);
+      if (error.isInDoubt) verbInDoubt = onDoubt?.(action);
+      if (isShown()) {
+        warn([]);
+        showDialogError(error);
+      } else {
+        showReceipt(`${title}: ${error.message}`);
+      }
     }
     confirm.disabled = false;
   };
   if (!dialog.open) dialog.showModal();
   byId("dialog-title").focus();
   dialog.scrollTop = 0;
+  return isShown;
+}
+
+export function showDialogError({ message }) {
+  show("dialog-error", prose(message));
+  byId("dialog-error").scrollIntoView({ block: "nearest" });
 }
 
 export function showReceipt(message) {
@@ -214,7 +248,8 @@ const latestActions = new WeakMap();
 /**
  * Performs an action, and shows what `render` returns, or the error, in the element `id`.
  *
- * The response is dropped if a later action has been started for that element.
+ * The response is dropped if a later action has been started for that element. Returns the outcome
+ * if it is shown.
  */
 export async function perform(id, action, render) {
   // By the time of the response, another dialog may have taken the element's place.
@@ -222,6 +257,8 @@ export async function perform(id, action, render) {
   latestActions.set(target, action);
   const outcome = await request("action", action).catch((error) => error);
   if (latestActions.get(target) !== action) return;
-  const content = outcome instanceof Error ? paragraph("bad", outcome.message) : render(outcome);
+  const hasFailed = outcome instanceof Error;
+  const content = hasFailed ? paragraph("bad", prose(outcome.message)) : render(outcome);
   patch(target, element("div", {}, content));
+  if (!hasFailed) return outcome;
 }
