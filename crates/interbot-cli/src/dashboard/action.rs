@@ -8,7 +8,7 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Cell, Table, escape, escape_json, is_unsafe, label, time, views};
+use crate::output::{Cell, Table, escape, escape_json, is_unsafe, label, now, time, views};
 use crate::verbs::{apply_rules, parse_cutoff, stored_entry};
 
 /// The number of keys on one page of the data browser.
@@ -175,6 +175,10 @@ pub(super) enum Outcome {
     },
     Invitation {
         invitation: String,
+        /// The id under which it is listed, or `None` for an invitation to rejoin, which is not.
+        id: Option<String>,
+        /// A snapshot from before this time need not list the invitation.
+        created_at: UnixMillis,
         message: String,
     },
 }
@@ -418,16 +422,17 @@ async fn propose(
 async fn invite(client: &Client, role: InvitedRole) -> Result<Outcome> {
     let created = client.request(api::Invite::new().with_role(role)).await?;
 
-    let mut message = format!(
-        "Send this privately. One bot can join with it, through {}, until {}.",
-        created.addresses.join(", "),
-        time(created.expires_at)
-    );
+    let mut message = views::invitation_advice(role, created.expires_at);
+    if !created.addresses.is_empty() {
+        message += &format!(" It leads to {}.", created.addresses.join(", "));
+    }
     if let Some(warning) = created.warning {
         message = format!("{message} Warning: {warning}.");
     }
     Ok(Outcome::Invitation {
         invitation: created.invitation,
+        id: (role != InvitedRole::Rejoin).then_some(created.id),
+        created_at: now(),
         message,
     })
 }

@@ -47,6 +47,12 @@ pub(super) struct Snapshot {
     proposals: Table,
     /// The details of each row of `proposals`.
     proposal_details: Vec<ProposalDetails>,
+    /// The bot's proposals, votes and withdrawals that wait to be committed.
+    pending: Vec<String>,
+    /// The reason why the bot cannot invite a new member, or `None` if it can.
+    invitation_obstacle: Option<&'static str>,
+    /// `true` if the bot can invite a member to return.
+    can_invite_back: bool,
     invitations: Table,
     /// The source of each row of `invitations`. Its text is not escaped.
     invitation_details: Vec<OpenInvitation>,
@@ -107,11 +113,8 @@ impl Snapshot {
         let taken_at = now();
         let facts = Facts::gather(client).await?;
         let namespaces = client.request(api::ListNamespaces::new()).await?;
-        // The next two requests fail on a bot without a ledger, which has neither rules nor
-        // applicants.
+        // This fails on a bot without a ledger.
         let rules = client.request(api::GetRules::new()).await.ok();
-        let requests = client.request(api::ListJoinRequests::new()).await;
-        let requests = requests.unwrap_or_default();
         let checks = doctor::diagnose(data_dir, &facts, reachability);
 
         // The proposals arrive oldest first. Put the open ones in front, the newest first in each
@@ -139,6 +142,7 @@ impl Snapshot {
         });
 
         let members = facts.members.iter();
+        let pending = health.iter().flat_map(|health| &health.pending_summaries);
         Ok(Self {
             taken_at,
             title: escape(&label(&status.bot)),
@@ -158,15 +162,34 @@ impl Snapshot {
             peers: views::peers(&facts.peers),
             proposals: views::proposals(&proposals),
             proposal_details: details.collect(),
+            pending: pending.map(|summary| escape(summary)).collect(),
+            invitation_obstacle: invitation_obstacle(status, health),
+            can_invite_back: status.is_member && health.is_some(),
             invitations: views::invitations(&facts.invitations),
             invitation_details: facts.invitations,
-            requests: views::join_requests(&requests),
-            request_details: requests,
+            requests: views::join_requests(&facts.requests),
+            request_details: facts.requests,
             namespaces: views::namespaces(&namespaces),
             namespace_details: namespaces,
             events: events(&facts.events),
         })
     }
+}
+
+fn invitation_obstacle(status: &api::Status, health: Option<&api::Health>) -> Option<&'static str> {
+    Some(if status.has_fixed_members {
+        "This community has a fixed member list. To add a bot, change that list at every member."
+    } else if !status.is_member {
+        "This bot cannot invite, because it is not a member."
+    } else if status.status == Some(MemberStatus::Reader) {
+        "This bot cannot invite a new member, because it is a reader."
+    } else if status.addresses.is_empty() {
+        "This bot cannot invite a new member, because it has no address and only dials."
+    } else if !health.is_some_and(|health| health.can_decide) {
+        "This bot cannot invite a new member while nothing can be decided."
+    } else {
+        return None;
+    })
 }
 
 fn member_details(member: &Member, status: &api::Status) -> MemberDetails {

@@ -5,9 +5,9 @@
 
 use indicatif::BinaryBytes;
 use interbot::api::{
-    self, Event, Health, LinkState, Member, MemberStatus, NamedBot, OpenInvitation, OtherBranch,
-    Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Status, SyncPhase, UpgradeCause,
-    WarningKind,
+    self, Event, Health, JoinRequest, LinkState, Member, MemberStatus, NamedBot, OpenInvitation,
+    OtherBranch, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Status, SyncPhase,
+    UpgradeCause, WarningKind,
 };
 use interbot::membership::PROTOCOL_VERSION;
 use interbot::{BotId, UnixMillis};
@@ -44,24 +44,31 @@ pub(crate) struct Facts {
     /// Open and closed ones, ordered by number.
     pub(crate) proposals: Vec<Proposal>,
     pub(crate) invitations: Vec<OpenInvitation>,
+    pub(crate) requests: Vec<JoinRequest>,
     /// Newest first.
     pub(crate) events: Vec<PastEvent>,
 }
 
 impl Facts {
     pub(crate) async fn gather(client: &Client) -> Result<Self> {
+        // These four fail on a bot without a ledger. They are in the order in which an application
+        // proceeds, so that one that moves on meanwhile is not missed.
+        let invitations = client.request(api::ListInvitations::new()).await;
+        let requests = client.request(api::ListJoinRequests::new()).await;
+        let health = client.request(api::GetHealth::new()).await;
+        let all = api::ListProposals::new().with_include_closed(true);
+        let proposals = client.request(all).await;
+
         let mut members = client.request(api::ListMembers::new()).await?;
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        let all = api::ListProposals::new().with_include_closed(true);
-        let invitations = client.request(api::ListInvitations::new()).await;
         Ok(Self {
             status: client.request(api::GetStatus::new()).await?,
             members,
             peers: client.request(api::ListPeers::new()).await?,
-            // These three fail on a bot without a ledger.
-            health: client.request(api::GetHealth::new()).await.ok(),
-            proposals: client.request(all).await.unwrap_or_default(),
+            health: health.ok(),
+            proposals: proposals.unwrap_or_default(),
             invitations: invitations.unwrap_or_default(),
+            requests: requests.unwrap_or_default(),
             events: client.call("recent_events", json!({})).await?,
         })
     }
@@ -108,6 +115,7 @@ impl Facts {
 
         // A check without a finding does not apply, and is left out.
         let branches = self.status.other_branches.iter();
+        let applicants = self.waiting_applicants().into_iter();
         let findings = std::iter::once(("version", self.version()))
             .chain(branches.map(|other| ("branch", Some(self.other_branch(other)))))
             .chain([("history", self.fork())])
@@ -119,6 +127,7 @@ impl Facts {
         findings
             .filter_map(|(check, finding)| Some((check, finding?)))
             .chain(self.risky_proposals().map(|finding| ("proposal", finding)))
+            .chain(applicants.map(|finding| ("applicant", finding)))
             .chain(self.warnings().map(|finding| ("warning", finding)))
             .chain([("data", self.data())])
             .collect()
@@ -305,8 +314,8 @@ impl Facts {
         let waiting = match health.pending_submissions {
             0 => String::new(),
             pending => format!(
-                "; {} of this bot",
-                count(pending, "request waits", "requests wait")
+                "; this bot has {}",
+                count(pending, "pending action", "pending actions")
             ),
         };
         let finding = Finding::failed(format_args!(

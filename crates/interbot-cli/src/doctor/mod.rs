@@ -3,6 +3,7 @@
 //! The checks run in the order of cause and effect, and are listed with the failures first. The
 //! first line therefore names the problem to solve first.
 
+mod applicants;
 mod community;
 mod permissions;
 mod reachability;

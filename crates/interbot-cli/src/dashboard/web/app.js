@@ -19,6 +19,7 @@ addEventListener("hashchange", () => location.reload());
 const dataBrowser = new DataBrowser();
 
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+const isApplicant = ({ check }) => check === "applicant";
 const scrollButton = (text, id) => button(text, () => byId(id).scrollIntoView());
 
 /**
@@ -59,8 +60,12 @@ function showStale(message, advice) {
 /** Leads with the first check that is not passed. The server lists causes before their effects. */
 function showProblem({ problem, checks }) {
   if (problem) return showStale(problem.message, problem.advice);
-  const [first, ...others] = checks.filter(({ outcome }) => outcome !== "ok");
-  if (!first) return show("problem", banner("good", "All checks pass."));
+  const problems = checks.filter(({ outcome }) => outcome !== "ok");
+  if (problems.length === 0) return show("problem", banner("good", "All checks pass."));
+
+  // Applicants have their own banners, so that a lasting problem does not hide them.
+  const [first, ...others] = problems.filter((check) => !isApplicant(check));
+  if (!first) return show("problem");
   const failures = others.filter(({ outcome }) => outcome === "failed");
   const also = failures.map(({ message }) => headline(message)[0]).join("; ");
   const more = others.length > 0 && scrollButton("See the checks", "health");
@@ -68,11 +73,17 @@ function showProblem({ problem, checks }) {
   show("problem", banner(TONES[outcome], capitalised(message), advice, more, also));
 }
 
-function showDue({ proposal_details, is_read_only }) {
+function showDue({ proposal_details, checks, is_read_only }) {
   const due = proposal_details.filter(({ can_vote, own_vote }) => can_vote && !own_vote).length;
   const message = `${due === 1 ? "A proposal waits" : `${due} proposals wait`} for your vote.`;
   const action = scrollButton(is_read_only ? "Read" : "Vote", "voting");
-  show("due", due > 0 && banner("accent", message, null, action));
+  const applicant = ({ message, advice }) =>
+    banner("accent", message, advice, scrollButton("See the applicant", "invitations"));
+  show(
+    "due",
+    due > 0 && banner("accent", message, null, action),
+    checks.filter(isApplicant).map(applicant),
+  );
 }
 
 function showChecks({ checks }) {
@@ -126,7 +137,10 @@ function showSnapshot(snapshot) {
   showInvitations(snapshot);
   showRequests(snapshot);
   showRules(snapshot);
-  if (hasRecovered) dataBrowser.reload();
+  if (hasRecovered) {
+    show("invite-error");
+    dataBrowser.reload();
+  }
   dataBrowser.showNamespaces(snapshot);
   show("events", table(snapshot.events, { isProse: true }));
   const columns = ["Peer", "State", "Path", "Address", "Age", "RTT", "Sent", "Received"];

@@ -1,8 +1,8 @@
 // The members, the proposals about them, and invitations.
 
 import {
-  button, buttons, byId, choice, element, field, openDialog, paragraph, perform, properties, show,
-  svgElement, table, without,
+  button, buttons, byId, choice, element, field, namesFirst, openDialog, paragraph, properties,
+  prose, request, show, svgElement, table, without,
 } from "./ui.js";
 
 /** The picture names at most this many members. It shows more as dots. */
@@ -51,6 +51,10 @@ const DEFAULT_CUTOFFS = {
     note: DURING_THE_VOTE,
   },
 };
+
+const SLOT_STAYS_USED =
+  "Its slot stays used until its voting period ends. This bot has three slots for proposals, " +
+  "and a fourth for a removal or a demotion to reader.";
 
 /** Draws this bot in the middle, and the other members around it. */
 function picture(members, onSelect) {
@@ -113,9 +117,14 @@ function openMember({ members, member_details, is_voter, decides_alone, is_read_
   const subject = () => paragraph("id", member);
   const cutoffs = (change) =>
     cutoffChoice(DEFAULT_CUTOFFS[is_reader ? "reader" : decides_alone ? "immediate" : change]);
+  const roleChoice = () => {
+    const label = choice("Role", "role", { "": "Choose a role", ...ROLES });
+    label.control.required = true;
+    return label;
+  };
   const setRole = () =>
     propose(`Change the role of ${name}`,
-      [subject(), choice("Role", "role", ROLES), cutoffs("demotion")],
+      [subject(), roleChoice(), cutoffs("demotion")],
       ({ role, cutoff }) =>
         ({ type: "set_role", member, role, cutoff: (role === "reader" && cutoff) || null }));
   const rename = () =>
@@ -139,30 +148,40 @@ export function showMembers(snapshot) {
 
 function openProposal({ id, table: details, can_vote, own_vote, can_withdraw }, isReadOnly) {
   // The dialog repeats the proposal, because the list may have changed under the pointer.
-  const confirm = (text, action) =>
+  const describe = () => table(without(details, "Height"), { isProse: true });
+  const confirm = (text, action, note) =>
     button(text, () =>
-      openDialog(`${text}?`, table(without(details, "Height"), { isProse: true }), {
+      openDialog(`${text}?`, [describe(), paragraph("warning", note)], {
         verb: text,
         toAction: () => ({ proposal: id, ...action }),
       }));
   return element(
     "article",
     {},
-    table(without(details, "Height"), { isProse: true }),
+    describe(),
     !isReadOnly &&
       buttons(
         ["yes", "no"]
           .filter((choice) => can_vote && choice !== own_vote)
           .map((choice) => confirm(`Vote ${choice}`, { type: "vote", choice })),
-        can_withdraw && confirm("Withdraw", { type: "withdraw" }),
+        can_withdraw && confirm("Withdraw", { type: "withdraw" }, SLOT_STAYS_USED),
       ),
   );
 }
 
-export function showProposals({ proposals, proposal_details: details, rules, is_read_only }) {
+function showPending({ pending }) {
+  const note = "The voters have not confirmed these actions yet. Keep this bot running.";
+  const items = pending.map((summary) => element("li", {}, namesFirst(summary)));
+  show("pending", items.length > 0 && [paragraph("warning", note), element("ul", {}, items)]);
+}
+
+export function showProposals(snapshot) {
+  const { proposals, proposal_details: details, rules, is_read_only } = snapshot;
+  showPending(snapshot);
   const open = details.filter((proposal) => proposal.is_open);
   const articles = open.map((proposal) => openProposal(proposal, is_read_only));
-  show("proposals", open.length ? articles : paragraph("muted", "No proposals are open."));
+  const none = snapshot.pending.length > 0 ? "None is open yet." : "No proposals are open.";
+  show("proposals", open.length ? articles : paragraph("muted", none));
 
   const closed = { header: proposals.header, rows: proposals.rows.slice(open.length) };
   const onSelect = (row) =>
@@ -181,12 +200,40 @@ export function showProposals({ proposals, proposal_details: details, rules, is_
       }));
 }
 
-export function showInvitations({ invitations, invitation_details, is_read_only }) {
+/** The invitation that was last created on this page. The bot does not keep its text. */
+let created;
+
+/** Shows the text of the `created` invitation for as long as it can be used. */
+function showCreated(snapshot) {
+  if (!created) return;
+  const { id, invitation, message, created_at } = created;
+  const listed = snapshot?.invitation_details.find((open) => open.id === id);
+  if (!id || !snapshot || snapshot.taken_at <= created_at || (listed && !listed.applicant)) {
+    show("invitation", paragraph("", prose(message)), element("code", { class: "id" }, invitation));
+  } else {
+    const fate = listed ? "has been used" : "has been used or revoked, or has expired";
+    show("invitation", paragraph("muted", `The invitation ${id} ${fate}.`));
+  }
+}
+
+/** Offers the button only if an invitation for the selected role can be created. */
+function showObstacle({ invitation_obstacle, can_invite_back }) {
+  const obstacle = can_invite_back && byId("role").value === "rejoin" ? null : invitation_obstacle;
+  byId("role").parentElement.hidden = !can_invite_back;
+  byId("invite").querySelector("button").hidden = Boolean(obstacle);
+  show("obstacle", obstacle);
+}
+
+export function showInvitations(snapshot) {
+  const { invitations, invitation_details, is_read_only } = snapshot;
+  showCreated(snapshot);
+  showObstacle(snapshot);
+  byId("role").onchange = () => showObstacle(snapshot);
+
   const revoke = (row) =>
     openDialog("Revoke this invitation?", properties(invitations, row), {
       verb: "Revoke",
       toAction: () => ({ type: "revoke", invitation: invitation_details[row].id }),
-      onDone: () => show("invitation"),
     });
   const canRevoke = !is_read_only && invitation_details.some(({ applicant }) => !applicant);
   show(
@@ -208,8 +255,10 @@ export function showRequests({ requests, request_details, is_voter, is_read_only
   const columns = ["Applicant", "Role", "Invited by", "Reason"];
   show(
     "requests",
-    requests.rows.length > 0 && paragraph("muted", help),
-    table(requests, { columns, onSelect: canAdmit ? admit : undefined }),
+    requests.rows.length > 0 && [
+      paragraph("muted", help),
+      table(requests, { columns, onSelect: canAdmit ? admit : undefined }),
+    ],
   );
 }
 
@@ -230,9 +279,12 @@ byId("invite").onsubmit = async (event) => {
   // A second invitation would take the place of the first before the owner has seen it.
   const create = event.target.querySelector("button");
   create.disabled = true;
-  await perform("invitation", action, ({ invitation, message }) => [
-    paragraph("", message),
-    element("code", { class: "id" }, invitation),
-  ]);
+  show("invite-error");
+  try {
+    created = await request("action", action);
+    showCreated();
+  } catch (error) {
+    show("invite-error", prose(error.message));
+  }
   create.disabled = false;
 };
