@@ -9,7 +9,7 @@ from pathlib import Path
 from bots import Bot, admit, execute
 
 # A shell would split, expand or run parts of this name.
-DIRECTORY = "ann's $HOME; \"é\" *"
+DIRECTORY = 'ann\'s $HOME; "é" *'
 
 
 def paste(command):
@@ -49,8 +49,10 @@ def test_advice_keeps_the_configuration_file(program, testbed):
     hint = subprocess.run(command, capture_output=True, text=True).stderr
 
     start = advised(hint, "interbot run")
-    status = paste(f"{start} >log & {start.replace(' run', ' ready', 1)} --timeout 90s; "
-                   f"{start.replace(' run', ' --json status', 1)}; kill $!; wait")
+    status = paste(
+        f"{start} >log & {start.replace(' run', ' ready', 1)} --timeout 90s; "
+        f"{start.replace(' run', ' --json status', 1)}; kill $!; wait"
+    )
     assert json.loads(status)["bot"]["name"] == "ann"
     assert json.loads(status)["addresses"] == []
 

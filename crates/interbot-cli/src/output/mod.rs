@@ -16,7 +16,7 @@ use anstyle::{AnsiColor, Style};
 use interbot::api::{Error, ErrorKind};
 use serde::Serialize;
 
-pub(crate) use self::advice::{bot_options, complete_commands, select_bot, shell_path, shell_word};
+pub(crate) use self::advice::*;
 pub(crate) use self::events::describe_event;
 pub(crate) use self::table::{Cell, Table, Tone};
 pub(crate) use self::text::*;

@@ -10,8 +10,8 @@ use interbot::{BotId, UnixMillis};
 
 use super::events::describe_progress;
 use super::{
-    Cell, Table, Tone, complete_commands, count, duration, id_prefix, label, labels, now,
-    shell_word, time, token, value_text,
+    Cell, Table, Tone, bot_options, complete_commands, count, duration, id_prefix, label, labels,
+    now, shell_word, time, token, value_text,
 };
 
 /// Shows the state of a bot. `health` is `None` if the bot has no ledger.
@@ -73,7 +73,10 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         let summary = &health.summary;
         let voting = match health.can_decide {
             true => Tone::Good.cell(summary),
-            false => problem(&format!("{summary} `interbot doctor` has the next step.")),
+            false => Tone::Bad.cell(format!(
+                "{summary} `interbot doctor{}` has the next step.",
+                bot_options()
+            )),
         };
         rows.push(("Voting", voting));
     }

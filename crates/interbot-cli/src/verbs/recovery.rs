@@ -55,8 +55,8 @@ impl RecoveryVerb {
                     "This bot follows the checkpoint. Back it up again, because an older backup \
                      would undo this. Its unused invitations are void. A bot that `interbot \
                      members` does not list needs a new one, to run `interbot migrate -` with.\n\
-                     This bot exchanges no data with members that are still on the old branch until \
-                     their owners run:\n\n    {}",
+                     This bot exchanges no data with members that are still on the old branch \
+                     until their owners run:\n\n    {}",
                     views::follow_command(&status, checkpoint)
                 );
                 session
