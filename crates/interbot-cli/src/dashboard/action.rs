@@ -79,7 +79,7 @@ pub(super) enum Action {
         key: String,
         /// An integer as the owner has typed it, because JavaScript would round a large one.
         amount: String,
-        /// If given, this may repeat an increment, and must have the warning with the present total.
+        /// Given if this may repeat an increment. It must have the warning with the present total.
         seen: Option<Vec<String>>,
     },
 }

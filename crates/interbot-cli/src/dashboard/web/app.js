@@ -108,11 +108,12 @@ function describeAccess({ is_read_only, is_writer, is_voter, rules }) {
   if (is_read_only) return "This dashboard is read-only.";
   if (!is_writer) return "This bot can neither write nor vote, so its dashboard is read-only.";
   // A community with a fixed member list has no rules, and no votes.
-  if (!is_voter && rules.length > 0) return "This bot has no vote, so proposals are read-only here.";
+  if (!is_voter && rules.length > 0) return "This bot has no vote, so proposals are read-only.";
 }
 
 function showRules({ rules }) {
-  const rows = rules.map(([name, text]) => [{ text: name, tone: "muted" }, { text, tone: "normal" }]);
+  const row = ([name, text]) => [{ text: name, tone: "muted" }, { text, tone: "normal" }];
+  const rows = rules.map(row);
   byId("rulebook").hidden = rows.length === 0;
   show("rules", table({ header: [], rows }));
 }

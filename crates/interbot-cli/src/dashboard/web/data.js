@@ -14,7 +14,8 @@ const KINDS = {
   [COUNTER]: "counter: all amounts add up",
 };
 const COLUMNS = ["Key", "Value", "Total", "Author", "Written", "Expires"];
-const FOREIGN_VALUE = "You have selected another member's value, which only that member can change.";
+const FOREIGN_VALUE =
+  "You have selected another member's value, which only that member can change.";
 const FORMATS = { text: "Text", json: "JSON" };
 
 const selected = () => JSON.parse(byId("namespace").value || "null");
@@ -95,8 +96,7 @@ export class DataBrowser {
 
   /** Shows `placeholder` in place of the keys. */
   #clear(placeholder) {
-    byId("previous").hidden = true;
-    byId("next").hidden = true;
+    byId("pages").hidden = true;
     show("read-at");
     show("entries", placeholder);
   }
@@ -123,7 +123,7 @@ export class DataBrowser {
     });
   }
 
-  /** Shows a page from its top. `cursors` are those of the pages after the first, up to this one. */
+  /** Shows a page from its top. `cursors` are those of the second page up to this one. */
   async #showPage(query, cursors, onShown) {
     this.reload = () => this.#read(query, cursors);
     const page = await this.reload();
@@ -136,19 +136,26 @@ export class DataBrowser {
     return perform("entries", { type: "browse", ...query, cursor: cursors.at(-1) }, (page) => {
       const { table: entries, keys, authors, next } = page;
       const time = new Date().toLocaleString();
-      const number = cursors.length > 0 || next ? ` This is page ${cursors.length + 1}.` : "";
+      const isWhole = cursors.length === 0 && !next;
+      const number = isWhole ? "" : ` This is page ${cursors.length + 1}.`;
       show("read-at", `As of ${time}. Press Show to read the keys again.${number}`);
-      byId("previous").hidden = cursors.length === 0;
+
+      // Both buttons keep their places, so that a further click does not hit the other one.
+      byId("pages").hidden = isWhole;
+      byId("previous").disabled = cursors.length === 0;
       byId("previous").onclick = () => this.#showPage(query, cursors.slice(0, -1));
-      byId("next").hidden = !next;
+      byId("next").disabled = !next;
       byId("next").onclick = () => this.#showPage(query, [...cursors, next]);
 
       const { namespace, kind } = query;
       const onSelect = (row) => {
         const target = { namespace, kind, key: keys[row] };
         const [title, total] = entries.rows[row].map(({ text }) => text);
-        if (kind === COUNTER) this.#openCounter(target, title, `Its total was ${total} at ${time}.`);
-        else this.#openValue(target, title, kind !== PER_AUTHOR || authors[row] === this.#ownId);
+        if (kind === COUNTER) {
+          this.#openCounter(target, title, `As of ${time}, its total was ${total}.`);
+        } else {
+          this.#openValue(target, title, kind !== PER_AUTHOR || authors[row] === this.#ownId);
+        }
       };
       return table(withExpiries(page), { columns: COLUMNS, onSelect });
     });

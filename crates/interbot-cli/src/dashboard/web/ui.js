@@ -183,11 +183,11 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone,
   const body = element("div", {}, content);
   byId("dialog-body").replaceChildren(body);
   const confirm = Object.assign(byId("confirm"), { hidden: !toAction });
-  let seen, verbInDoubt;
+  let seen;
   const warn = (warnings) => {
     seen = warnings;
     show("dialog-warnings", seen.map((text) => paragraph("banner is-warning", namesFirst(text))));
-    confirm.textContent = seen.length > 0 ? `${verb} anyway` : (verbInDoubt ?? verb);
+    confirm.textContent = seen.length > 0 ? `${verb} anyway` : verb;
   };
   warn([]);
   // A text field's `change` comes when the button is pressed, and would move it from the pointer.
@@ -215,13 +215,13 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone,
         showReceipt(`Nothing was changed. ${warnings.join(" ")}`);
       }
     } catch (error) {
-      if (error.isInDoubt) verbInDoubt = onDoubt?.(action);
-      if (isShown()) {
+      const nextVerb = error.isInDoubt && onDoubt?.(action);
+      if (nextVerb && isShown()) {
         warn([]);
-        showDialogError(error);
-      } else {
-        showReceipt(`${title}: ${error.message}`);
+        confirm.textContent = nextVerb;
       }
+      if (isShown()) showDialogError(error);
+      else showReceipt(`${title}: ${error.message}`);
     }
     confirm.disabled = false;
   };
