@@ -76,10 +76,10 @@ def check_layouts(browser, name):
         browser.screenshot(Path(f"{name}-{width}.png"), whole_page=not browser.text("dialog[open]"))
 
 
-def open_dashboard(browser, bot, options=""):
-    """Returns the process of `interbot web`."""
+def open_dashboard(browser, bot, options="", route=lambda url: url):
+    """Returns the process of `interbot web`. `route` turns its link into the one to open."""
     web = bot.spawn("--json web --listen 127.0.0.1:0 " + options)
-    url = json.loads(web.read_line())["url"]
+    url = route(json.loads(web.read_line())["url"])
     browser.send("Page.navigate", url=url.split("#")[0])
     browser.wait_for("#problem", "Open the link")
     assert bot.name not in browser.text("body")

@@ -1,13 +1,14 @@
 """The dashboard's proposals, applicants and invitations."""
 
+import shlex
 import time
 
 import pytest
 
-from bots import Bot, admit, execute
+from bots import Bot, admit, community, execute, invite
 from testbed import until
 
-from .page import check_layouts, open_dashboard, submit
+from .page import SlowLine, check_layouts, open_dashboard, submit
 
 NO_CUTOFF = 2**64 - 1
 WEEK = 7 * 86_400
@@ -79,4 +80,120 @@ def test_cutoffs_describe_the_proposals_that_they_make(program, testbed, browser
 
     open_change(browser, bob.name, "Remove")
     assert propose_cutoff(browser, ann, "What it has written until now") == from_now(0)
+    assert not browser.errors, browser.errors
+
+
+def test_actions_are_listed_until_they_are_committed(program, testbed, browser):
+    ann, *others = community(testbed, 3)
+    own = ann.propose("amend voting-period=3d")
+    foreign = others[0].propose("amend voting-period=4d")
+    until(lambda: not any(bot.health()["pending_submissions"] for bot in (ann, *others)))
+    open_dashboard(browser, ann)
+    browser.wait_for("#proposals", "4d")
+    for bot in others:
+        bot.stop()
+    browser.wait_for("#problem", "othing can be decided")
+    assert "while nothing can be decided" in browser.text("#invite")
+    assert "Create invitation" not in browser.text("#invite")
+
+    def act(article, text):
+        browser.press(f"#proposals article:{article}-child", text)
+        submit(browser)
+        until(lambda: not browser.text("dialog[open]"))
+
+    act("first", "Vote no")
+    act("last", "Withdraw")
+    ann.run("rename annie")
+
+    # The list is the bot's, so a new dashboard has it too.
+    open_dashboard(browser, ann)
+    assert browser.text("#pending li:nth-child(1)") == f"vote no on proposal {foreign}"
+    assert browser.text("#pending li:nth-child(2)") == f"withdraw proposal {own}"
+    assert browser.text("#pending li:nth-child(3)").startswith('propose to rename "b1"')
+    assert "3 pending actions" in browser.text("#checks")
+    check_layouts(browser, "pending")
+
+    for bot in others:
+        bot.restart()
+    browser.wait_for("#proposals", "annie")
+    until(lambda: not browser.text("#pending"))
+    assert "Create invitation" in browser.text("#invite")
+    assert not browser.errors, browser.errors
+
+
+def test_banner_names_the_applicants_that_wait(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    cleo = admit([ann], "newsbot", role="learner")
+    bob = admit([ann], "eggbot")
+    ann.expect_status(bob, "voter")
+    until(lambda: ann.health()["can_decide"])
+    for days in 3, 4, 5:
+        ann.propose(f"amend voting-period={days}d")
+    open_dashboard(browser, ann)
+
+    browser.press("#proposals", "Withdraw")
+    assert "slot stays used" in browser.text("dialog")
+    check_layouts(browser, "withdraw")
+    submit(browser)
+    browser.wait_for("#decisions", "withdrawn")
+
+    guest = invite(ann, "a guest", role="reader")
+    browser.wait_for("#due", "slots for proposals are used")
+    assert '"a guest"' in browser.text("#due")
+    for_bob = browser.text("#due code")
+    invite(cleo, "friend", role="learner")
+    browser.wait_for("#due", "It was invited by newsbot")
+    assert "All checks pass" not in browser.text("body")
+    check_layouts(browser, "applicants")
+
+    bob.run(shlex.join(shlex.split(for_bob)[1:]))
+    ann.expect("proposed", proposal={"change": {"bot": {"id": guest.id, "name": guest.name}}})
+    until(lambda: "a guest" not in browser.text("#due"))
+
+    open_dashboard(browser, cleo)
+    browser.wait_for("#due", "Ask a voter")
+    assert "has no vote" in browser.text("#access")
+    assert guest.id in browser.text("#proposals")
+    check_layouts(browser, "learner")
+    assert not browser.errors, browser.errors
+
+
+def test_text_of_an_invitation_follows_that_invitation(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    older = ann.json("invite")["id"]
+    open_dashboard(browser, ann)
+
+    # A snapshot from before the invitation arrives after it.
+    line = SlowLine(browser, "snapshot")
+    until(line.requests)
+    browser.click("#invite button")
+    text = until(lambda: browser.text("#invitation .id"))
+    assert "interbot join -" in browser.text("#invitation")
+    line.deliver(0)
+    assert browser.text("#invitation .id") == text
+
+    browser.press("#invitations", older)
+    submit(browser)
+    browser.wait_for("#receipt", "revoked")
+    line.deliver(1)
+    assert browser.text("#invitation .id") == text
+
+    Bot(testbed, "guest", "join", text).run("ready")
+    for index in 2, 3:
+        line.deliver(index)
+    assert "has been used" in browser.text("#invitation")
+    assert text not in browser.text("body")
+    assert not browser.errors, browser.errors
+
+
+def test_bot_without_an_address_invites_only_returning_members(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create", "--no-listen", address=None)
+    open_dashboard(browser, ann)
+    assert "has no address" in browser.text("#invite")
+    assert "Create invitation" not in browser.text("#invite")
+    check_layouts(browser, "cannot-invite")
+
+    browser.fill("#role", "rejoin")
+    browser.press("#invite", "Create invitation")
+    browser.wait_for("#invitation", "It admits no new member")
     assert not browser.errors, browser.errors

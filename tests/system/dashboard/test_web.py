@@ -5,6 +5,7 @@ With `--keep`, the test's directory has screenshots. crates/interbot-cli/dashboa
 """
 
 import json
+import os
 from pathlib import Path
 
 from bots import Bot, admit, community, execute, invite, printed_command
@@ -66,7 +67,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
 
     # The dashboard's invitation works, and a learner's applicant can be proposed.
     browser.click("#invite button")
-    Bot(testbed, "guest", "join", until(lambda: browser.text("#invitation code")))
+    Bot(testbed, "guest", "join", until(lambda: browser.text("#invitation .id")))
     browser.wait_for("#proposals", "guest")
     until(lambda: "Vote yes" not in browser.text("#proposals article"))  # Inviting is a yes.
     invite(cleo, "applicant")
@@ -175,6 +176,7 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.press("#members", "eggbot")
     browser.press("dialog", "Change role")
     assert "Its data" not in browser.text("dialog")
+    assert browser.value("dialog [name=role]") == "", "no change is preselected"
     browser.fill("dialog [name=role]", "reader")
     browser.wait_for("dialog", "Its data")
     check_layouts(browser, "role")
@@ -195,10 +197,12 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.press("#invitations", invitation["id"])
     submit(browser)
     browser.wait_for("#invitations", "no open invitations")
-    assert not browser.text("#invitation")
+    assert not browser.text("#invitation .id")
 
     open_dashboard(browser, ann, "--read-only")
     browser.press("#entries", "big")
+    assert "This dashboard is read-only" in browser.text("header")
+    assert "voting-period\t3d" in browser.text("#rules")
     for word in "Add a value", "Edit", "Delete", "Admit a key", "Create invitation":
         assert word not in browser.text("body")
     assert not browser.errors, browser.errors
@@ -293,7 +297,7 @@ def test_double_click_submits_a_form_at_most_once(program, testbed, browser):
 
     # The first click opens a form, whose button may then be under the pointer.
     browser.press("#members", "teabot")
-    browser.press("dialog", "Change role")
+    browser.press("dialog", "Remove")
     browser.click_with_mouse("#confirm", count=2)
     assert line.requests() == 0
     browser.click("#close")
@@ -348,6 +352,34 @@ def test_stalled_connection_leads_the_page(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_stopped_bot_looks_old_until_the_advised_command_starts_it(program, testbed, browser):
+    ann = Bot(testbed, "ann's $bot", "create")
+    ann.run("put facts tea hot")
+    open_dashboard(browser, ann)
+    colours = "['.good', '.muted'].map((s) => getComputedStyle($(`main ${s}`)).color)"
+    looks_current = f"(($) => new Set({colours}).size == 2)((s) => document.querySelector(s))"
+    assert browser.evaluate(looks_current)
+
+    ann.stop()
+    browser.send("Page.reload")
+    browser.wait_for("#problem", "no bot is running")
+    browser.wait_for("#entries", "no bot is running")
+    assert "What follows is as of" in browser.text("header")
+    assert not browser.evaluate(looks_current)
+    check_layouts(browser, "stopped")
+
+    command = browser.text("#problem code")
+    path = f"{Path(os.environ['INTERBOT_PROGRAM']).parent}:{os.environ['PATH']}"
+    Path("home").mkdir()
+    environment = {"PATH": path, "HOME": str(Path("home").resolve())}
+    testbed.spawn("sh", "-c", f"exec {command}", cwd="home", env=environment)
+    browser.wait_for("#entries", "hot")
+    assert browser.evaluate(looks_current)
+    assert "as of" not in browser.text("header")
+    assert "no bot is running" not in browser.text("body")
+    assert not browser.errors, browser.errors
+
+
 def test_lost_quorum_leads_the_page(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     admit([ann], "newsbot", role="learner")
@@ -395,6 +427,8 @@ def test_another_branch_leads_the_page(program, testbed, browser):
     open_dashboard(browser, bob)
     browser.wait_for("#entries", "hot")
     assert "Add a value" not in browser.text("body"), "a reader cannot write"
+    assert "read-only" in browser.text("header")
+    assert "because it is a reader" in browser.text("#invite")
 
     ann.run(printed_command(ann.run("recover teabot")))
     browser.wait_for("#problem", "It was signed by")
