@@ -36,7 +36,11 @@ pub struct Script<Op> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ScriptStep<Op> {
-    /// The time between the previous step and this one, in milliseconds.
+    /// The time between the end of the previous step and this one, in milliseconds.
+    ///
+    /// [`Fault::Stop`] and [`Fault::Restart`] end when the bot has shut down, and
+    /// [`Fault::FastForward`] when its time has passed, so no step falls into a shutdown. All other
+    /// steps end at once.
     pub after_ms: u16,
     /// The bot that the step concerns, as an index into [`Sim::bots`], modulo their number.
     pub bot: u8,
