@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | your application, step by step | [`Sim`] |
 //! | your application, with generated faults | [`Sim::play`], and `strategies` (feature `proptest`) |
+//! | a chat command, which every bot hears | [`Sim::play_in_channel`], with the same scripts |
 //! | your handlers, against a malicious member | `HostileMember` (feature `arbitrary`) |
 //! | your own host | [`check_host`] |
 //! | your application or the protocol, with Byzantine members | [`Sim::corrupt`] |

@@ -323,6 +323,48 @@ fn play_reports_interrupted_operation_and_restarts_bot() {
     });
 }
 
+#[test]
+fn every_running_bot_hears_a_channel_in_order_and_after_its_own_lag() {
+    let step = |action| ScriptStep {
+        after_ms: 0,
+        bot: 0,
+        action,
+    };
+    let stop = |bot| ScriptStep {
+        bot,
+        ..step(ScriptAction::Fault(Fault::Stop))
+    };
+    let mut steps = vec![stop(0), stop(3)];
+    steps.extend((0..20).map(ScriptAction::Run).map(step));
+    steps.push(stop(2));
+    let script = Script { seed: 1, steps };
+
+    let play = async |sim: Sim| {
+        sim.community(["ann", "bob", "cat", "dan"]).await;
+        let clock = sim.clone();
+        let heard = Cell::new(0);
+        let handler =
+            move |_, _: u32| std::future::ready((heard.replace(heard.get() + 1), clock.now()));
+        sim.play_in_channel(&script, 60 * SECOND, handler).await
+    };
+    let lines = Sim::run(1, play);
+    assert_eq!(lines, Sim::run(1, play));
+
+    // Ann is restarted for her step, Dan stays down, and Cat stops during her lag.
+    assert_eq!(lines.len(), 20);
+    assert!(
+        lines
+            .iter()
+            .all(|runs| runs.iter().map(|run| run.bot).eq(0..3))
+    );
+    assert_eq!(lines[19][2].result, None);
+    let [ann, bob] =
+        [0, 1].map(|bot| Vec::from_iter(lines.iter().map(|runs| runs[bot].result.unwrap())));
+    assert!(ann.is_sorted() && bob.is_sorted());
+    assert_ne!(ann[19].1, bob[19].1);
+    assert!(ann[19].1.since(ann[0].1) <= 60 * SECOND);
+}
+
 /// Runs itself in a child process, through the command that its own failure report ends with.
 #[test]
 fn replay_command_repeats_generated_script() {

@@ -5,9 +5,10 @@
 //! | `run.rs` | The main loop, and the test's own timers |
 //! | `world.rs` | The processes of the bots, which connect each node to its client |
 //! | `community.rs`, `faults.rs`, `settle.rs` | The operations of a test |
-//! | `script.rs` | Generated sequences of operations and faults |
+//! | `script.rs`, `channel.rs` | Generated sequences of operations and faults |
 //! | `journal.rs`, `failure.rs` | The timeline, and the report of a failed run |
 
+mod channel;
 mod community;
 mod executor;
 mod failure;
@@ -61,7 +62,7 @@ use crate::node::Options;
 /// | make a member Byzantine | [`corrupt`](Self::corrupt) |
 /// | upgrade a bot | [`configure`](Self::configure) it with [`Options::simulate_next_version`], and restart it |
 /// | pass time | [`sleep`](Self::sleep), [`settle`](Self::settle), [`fast_forward`](Self::fast_forward), [`timeout`](Self::timeout) |
-/// | mix operations and faults | [`play`](Self::play) |
+/// | mix operations and faults | [`play`](Self::play), or [`play_in_channel`](Self::play_in_channel) if every bot hears each operation |
 ///
 /// Methods that take a `&Bot` accept any handle that the bot ever had. They panic if the bot is not
 /// part of this simulation.

@@ -18,7 +18,8 @@ use crate::sim::host::FaultPoint;
 /// faults have been lifted. It exceeds the default timeout of a call.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A sequence of faults and of an application's own operations of type `Op`, for [`Sim::play`].
+/// A sequence of faults and of an application's own operations of type `Op`, for [`Sim::play`]
+/// and [`Sim::play_in_channel`].
 ///
 /// The feature `proptest` generates and shrinks scripts, and the feature `arbitrary` derives them
 /// from a fuzzer's bytes. To keep a failing script as a regression test, deserialise the JSON text
@@ -139,7 +140,7 @@ pub enum Fault {
     },
 }
 
-/// An operation that [`Sim::play`] has started, and its result.
+/// An operation that a [`Script`] has started on one bot, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlayedOperation<Op, R> {
@@ -196,6 +197,26 @@ impl Sim {
         Op: Clone + fmt::Debug + Serialize,
         F: Future<Output: fmt::Debug> + 'static,
     {
+        let start = |bot: Bot, operation: &Op| {
+            self.note(&bot, format!("run {operation:?}"));
+            alloc::vec![(bot.clone(), handler(bot, operation.clone()))]
+        };
+        let played = self.play_with(script, Duration::ZERO, start).await;
+        played.into_iter().flatten().collect()
+    }
+
+    /// Plays `script`. `start` gets each operation with the bot of its step, and returns the bots
+    /// that run it, each with a future that begins the work within `max_lag`.
+    pub(super) async fn play_with<Op, F>(
+        &self,
+        script: &Script<Op>,
+        max_lag: Duration,
+        mut start: impl FnMut(Bot, &Op) -> Vec<(Bot, F)>,
+    ) -> Vec<Vec<PlayedOperation<Op, F::Output>>>
+    where
+        Op: Clone + fmt::Debug + Serialize,
+        F: Future<Output: fmt::Debug> + 'static,
+    {
         self.world().journal.set_script(script);
         let count = self.bots().len();
         assert!(count > 0, "create a community before playing a script");
@@ -211,10 +232,10 @@ impl Sim {
 
         // The furthest that any wall clock has been set ahead, for the wait at the end.
         let mut max_seconds_ahead = 0;
-        // The index of the bot and the operation, for each operation in the order of starting.
-        let mut started = Vec::new();
-        // The results, by position in `started`. The task of each operation holds a reference until
-        // it finishes or is cancelled, so the reference count tells when all have ended.
+        // For each operation in the order of starting, the bots that run it.
+        let mut played = Vec::new();
+        // The results, by position in `played`. The task of each run holds a reference until it
+        // finishes or is cancelled, so the reference count tells when all have ended.
         let results = Rc::new(RefCell::new(BTreeMap::new()));
 
         for step in &script.steps {
@@ -224,20 +245,25 @@ impl Sim {
             let bot = &self.bots()[index];
             match step.action.clone() {
                 ScriptAction::Run(operation) => {
-                    let bot = self.ensure_running(bot);
-                    self.note(&bot, format!("run {operation:?}"));
-                    let future = handler(bot.clone(), operation.clone());
+                    let mut runs = Vec::new();
+                    for (bot, future) in start(self.ensure_running(bot), &operation) {
+                        let position = (played.len(), runs.len());
+                        runs.push(PlayedOperation {
+                            bot: self.world().index_of(&bot),
+                            operation: operation.clone(),
+                            result: None,
+                        });
 
-                    let sim = self.clone();
-                    let results = results.clone();
-                    let position = started.len();
-                    let label = format!("{operation:?}");
-                    started.push((index, operation));
-                    self.spawn(&bot.clone(), async move {
-                        let result = future.await;
-                        sim.note(&bot, format!("{label} returned {result:?}"));
-                        results.borrow_mut().insert(position, result);
-                    });
+                        let sim = self.clone();
+                        let results = results.clone();
+                        let label = format!("{operation:?}");
+                        self.spawn(&bot.clone(), async move {
+                            let result = future.await;
+                            sim.note(&bot, format!("{label} returned {result:?}"));
+                            results.borrow_mut().insert(position, result);
+                        });
+                    }
+                    played.push(runs);
                 }
                 ScriptAction::Fault(fault) => {
                     if let Fault::SetClockOffset { seconds } = fault {
@@ -249,7 +275,7 @@ impl Sim {
         }
 
         // Let the last operations meet the faults that are still in effect.
-        self.sleep(Duration::from_secs(1)).await;
+        self.sleep(max_lag + Duration::from_secs(1)).await;
         self.lift_faults();
         for bot in self.bots() {
             self.ensure_running(&bot);
@@ -266,12 +292,9 @@ impl Sim {
         }
         self.settle().await;
 
-        let mut results = results.take();
-        let played = |(position, (bot, operation))| PlayedOperation {
-            bot,
-            operation,
-            result: results.remove(&position),
-        };
-        started.into_iter().enumerate().map(played).collect()
+        for ((operation, run), result) in results.take() {
+            played[operation][run].result = Some(result);
+        }
+        played
     }
 }
