@@ -125,7 +125,10 @@ pub(crate) fn membership(status: &Status) -> Cell {
             Tone::Bad.cell(&joining.message)
         }
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
-        None => problem("not a member; to return, give `interbot migrate -` an invitation"),
+        None => problem(
+            "not a member; to return, give an invitation to `interbot migrate -` or, in a Rust \
+             program, to `Builder::create_or_join`",
+        ),
     }
 }
 

@@ -40,6 +40,29 @@ fn owner_of_an_embedded_voter_inspects_votes_and_stops() {
 }
 
 #[test]
+fn removed_embedded_bot_gets_advice_that_brings_it_back() {
+    let (ann, bob) = (TestBot::create("ann"), TestBot::new());
+    let join = || {
+        let builder = Builder::new(bob.path("bot")).name("bob");
+        let builder = builder.create_or_join(Some(ann.run("invite")));
+        let embedded = builder.start_blocking().unwrap();
+        bob.run("ready --timeout 90s");
+        embedded
+    };
+    let embedded = join();
+    ann.run("propose remove bob");
+    wait_until(|| bob.json("status")["is_member"] == false);
+
+    let advice = "`Builder::create_or_join`";
+    assert!(bob.run("status").contains(advice));
+    bob.fails(&format!("migrate {}", ann.run("invite").trim()), 2, advice);
+
+    embedded.stop().wait().unwrap();
+    let _embedded = join();
+    assert_eq!(bob.json("status")["is_member"], true);
+}
+
+#[test]
 fn bot_with_its_own_storage_has_a_socket_and_can_be_backed_up() {
     let mut bot = TestBot::new();
     let start = |seed| {

@@ -90,8 +90,17 @@ impl Methods {
         }
 
         let message = format!("unknown method `{name:.64}`");
-        let hint = "`rpc.discover` describes this bot's methods; a Rust program may offer fewer \
-                    than the `interbot` program";
+        let hint = match name {
+            // Several messages advise `interbot migrate`, which only that program can carry out.
+            "migrate" => {
+                "this bot runs in a Rust program. To return to its community, restart that with \
+                 the invitation in `Builder::create_or_join`; a move to another needs `Migration`"
+            }
+            _ => {
+                "`rpc.discover` describes this bot's methods; a Rust program may offer fewer than \
+                 the `interbot` program"
+            }
+        };
         let error = Error::new(ErrorKind::InvalidArgument, message).with_hint(hint);
         Err(ErrorObject::new(ErrorObject::METHOD_NOT_FOUND, error))
     }
