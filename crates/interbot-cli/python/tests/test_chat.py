@@ -1,7 +1,8 @@
-"""Chat sessions, and the plugins in `examples/plugins`."""
+"""Chat sessions, the plugins in `examples/plugins`, and the recipes of `examples/PORTING.md`."""
 
 import asyncio
 import os
+import re
 import runpy
 import signal
 import unittest
@@ -14,6 +15,9 @@ import interbot
 from interbot.types import ChatBanRequest, ChatChannel, ChatLimits, ChatMessage, SayChatEvent
 
 PLUGINS = Path(__file__).resolve().parents[4] / "examples/plugins"
+PORTING = (PLUGINS.parent / "PORTING.md").read_text(encoding="utf-8")
+TAKE_ONCE, RATE_LIMIT = re.findall("```python\n(.*?)```", PORTING, re.DOTALL)
+NOTES = runpy.run_path(str(PLUGINS / "notes.py"))
 LIMITS = ChatLimits(line_interval_ms=0, ban_threshold=1)
 
 
@@ -74,6 +78,62 @@ class TwoBots(BotTest):
         self.assertEqual(await self.ask("!karma oolong", "#rust"), "oolong has karma 0.")
         self.assertEqual(await self.ask("!clearkarma milk", role="trusted"), "Cleared.")
         self.assertEqual(await self.ask("!karma"), "Top of 1: oolong (3).")
+
+    async def test_notes_plugin_delivers_each_note_once_although_a_send_fails(self) -> None:
+        sent: list[str] = []
+        failures = [ConnectionError()]
+
+        async def send(channel: str, text: str) -> None:
+            if failures:
+                raise failures.pop()
+            sent.append(f"{channel} {text}")
+
+        async def all_are_delivered() -> bool:
+            for plugin in plugins:
+                await plugin.hear(ChatMessage(channel="#TEA", nick="BOB", text="hello"))
+            return not any([await plugin.log.len() for plugin in plugins])
+
+        plugins = [NOTES["Notes"](*it, send) for it in zip(self.bots, self.chats, strict=True)]
+        for plugin in plugins:
+            self.addCleanup(asyncio.create_task(plugin.run()).cancel)
+        with self.assertLogs(level="ERROR"):
+            for line in ["!tell Bob milk", "!tell Bob milk", "!remind 1 tea"]:
+                self.assertEqual(await self.ask(line), "Noted.")
+            await until(all_are_delivered)
+        told = ["#tea Note for Bob from eve: milk"] * 2
+        self.assertCountEqual(sent, [*told, "#tea Reminder for eve: tea"])
+
+    async def test_bot_that_starts_alone_does_not_take_a_record_again(self) -> None:
+        self.assertIn(TAKE_ONCE, (PLUGINS / "notes.py").read_text())
+        taken: list[str] = []
+
+        async def act(value: str) -> None:
+            taken.append(value)
+
+        async def start_and_take(bot: interbot.Bot) -> None:
+            await NOTES["catch_up"](bot)
+            await NOTES["take"](bot, bot.log("notes"), id, act)
+
+        ann, bob = self.bots
+        id = await ann.log("notes").append("tea")
+        await until(bob.log("notes").len)
+        address = (await bob.status()).addresses[0]
+        await bob.close()
+        await NOTES["take"](ann, ann.log("notes"), id, act)
+        await ann.close()
+
+        bob = await self.open("bob", listen=address)
+        taking = asyncio.create_task(start_and_take(bob))
+        await asyncio.wait([taking], timeout=3)
+        await self.open("ann")
+        await asyncio.wait_for(taking, DEADLINE)
+        self.assertEqual(taken, ["tea"])
+
+    async def test_rate_limit_recipe_allows_five_of_twenty_concurrent_requests(self) -> None:
+        recipe: dict[str, Any] = {"Bot": interbot.Bot}
+        exec(RATE_LIMIT, recipe)
+        requests = [recipe["is_allowed"](bot, "weather") for bot in self.bots * 10]
+        self.assertEqual(sum(await asyncio.gather(*requests)), 5)
 
     async def test_plugin_alone_answers_if_the_other_bot_disables_the_command(self) -> None:
         runpy.run_path(str(PLUGINS / "karma.py"))["install"](self.bots[0], self.chats[0])
