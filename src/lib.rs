@@ -16,6 +16,7 @@
 //! | to | use |
 //! | --- | --- |
 //! | write a bot | `client::Bot` (feature `client`), which the `interbot-host` crate runs on tokio |
+//! | let only one bot act on a chat line | `Chat::claim` of the `interbot-chat` crate, as in the repository's `examples/notes` |
 //! | test or fuzz it | `sim::Sim` (feature `sim`), which runs the same code in virtual time |
 //! | run it on another runtime, or without `std` | [`Node`] and the [host guide](manual::host) |
 //! | see everything that a bot can do | the requests of the [`api`] module |

@@ -182,7 +182,8 @@ request_types! {
         pub key: String,
         /// How long later claims of the task fail, at most 24 hours. It is raised to two bidding
         /// windows, which are 1.2 to 6 seconds. Defaults to 10 minutes. Choose a few seconds if the
-        /// key can recur for a new task.
+        /// key can recur for a new task. Claims are not stored, so this is certain only while this
+        /// bot keeps running.
         pub retention_ms: Option<u64>,
     }
 

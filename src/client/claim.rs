@@ -10,8 +10,11 @@ use super::{Bot, Subscription, millis};
 use crate::api::{self, Error, Event, NamedBot};
 
 impl Bot {
-    /// Asks for the exclusive right to handle the task `key` in `group`, such as one message in one
-    /// chat channel. Both can be any text.
+    /// Asks for the exclusive right to handle the task `key` in `group`, such as one day's report.
+    /// Both can be any text.
+    ///
+    /// For a chat line, use `Chat::claim` of the crate `interbot-chat`. It tells a repeated line
+    /// from one that a slower bot hears late, which no key that is made of the text can do.
     ///
     /// Among the connected members that ask for the same task, one wins. The others wait, and are
     /// told who it was when it has called [`ClaimGuard::done`]. The holder may take as long as it
@@ -41,14 +44,14 @@ impl Bot {
     /// use interbot::client::ClaimOutcome;
     /// use interbot::prelude::*;
     ///
-    /// /// Every bot in the channel calls this for every question.
-    /// async fn on_question(bot: &Bot, message_id: &str) -> Result<(), Error> {
-    ///     match bot.claim("#rust", message_id, Duration::from_secs(5)).await? {
+    /// /// Every bot calls this at midnight.
+    /// async fn report(bot: &Bot, date: &str) -> Result<(), Error> {
+    ///     match bot.claim("report", date, Duration::from_secs(5)).await? {
     ///         ClaimOutcome::Won(claim) => {
-    ///             println!("only one bot answers");
+    ///             println!("only one bot reports");
     ///             claim.done().await?;
     ///         }
-    ///         ClaimOutcome::DoneBy(winner) => println!("{winner} has answered"),
+    ///         ClaimOutcome::DoneBy(winner) => println!("{winner} has reported"),
     ///     }
     ///     Ok(())
     /// }
@@ -144,8 +147,12 @@ pub struct ClaimGuard {
 }
 
 impl ClaimGuard {
-    /// Reports that the task is done, so that no other member takes it over. Later claims of it
-    /// fail for 10 minutes.
+    /// Reports that the task is done, so that no other member takes it over.
+    ///
+    /// Later claims of it fail for 10 minutes, provided that this bot keeps running and can be
+    /// reached. Claims are not stored, so once this bot has restarted, any bot that has restarted
+    /// too or has missed the report can win the task again. Record in the shared data what must
+    /// not be repeated, as the repository's `examples/notes` does.
     ///
     /// # Errors
     ///
@@ -157,7 +164,8 @@ impl ClaimGuard {
     /// Reports that the task is done like [`done`](Self::done), but makes later claims of it fail
     /// only for `retention`, which is raised to two bidding windows (1.2 to 6 seconds).
     ///
-    /// Use this if the key can recur for a new task, like the text of an IRC message.
+    /// Use this if the key can recur for a new task. For example, five keys that are each done for
+    /// a minute are a shared limit of five tasks per minute.
     ///
     /// # Errors
     ///

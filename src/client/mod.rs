@@ -12,6 +12,7 @@
 //! | reach one member, even if it is offline | [`Bot::send`], [`Bot::inbox`] |
 //! | run code on other members | [`Bot::register`], [`Bot::call`], [`Bot::call_all`] |
 //! | let one of several bots handle a task | [`Bot::claim`] |
+//! | let one of several bots answer a chat line | `Chat::claim` of the crate `interbot-chat` |
 //! | keep something running on one bot, with the others as standbys | [`Bot::hold`] |
 //! | admit and remove members | [`Bot::invite`], [`Bot::propose`], [`Bot::vote`] |
 //! | observe the bot | [`Bot::events`], [`Bot::status`], [`Bot::health`], [`Bot::metrics`] |
