@@ -34,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Replaces [`CHECK_INTERVAL`] while there is a connection whose route can change.
 const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the task may work without yielding to the other tasks of its thread.
-const TIME_SLICE: Duration = Duration::from_millis(5);
+const TIME_SLICE: Duration = Duration::from_millis(2);
 /// Number of accepted connections that can wait for the node.
 const ACCEPT_QUEUE_LEN: usize = 64;
 
@@ -212,7 +212,10 @@ impl EventLoop {
             // Under constant load `poll_progress` is always ready, so the task has to yield
             // explicitly, or it would starve the other tasks of its thread.
             if self.clock.until(yield_at).is_zero() {
-                tokio::task::yield_now().await;
+                // A yield lasts until the runtime has polled its sockets and timers, unless
+                // something else wakes the task, as each request of a scan would. So it is left to
+                // a task that nothing else wakes.
+                let _ = tokio::spawn(tokio::task::yield_now()).await;
                 yield_at = self.clock.now().instant + TIME_SLICE;
             }
         }

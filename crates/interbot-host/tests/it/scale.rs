@@ -1,4 +1,4 @@
-//! Broadcast among many bots in one process.
+//! Many bots or many requests in one process.
 
 use std::time::Duration;
 
@@ -65,4 +65,19 @@ async fn twelve_bots_receive_every_post_in_order() {
 #[ignore = "takes minutes, and needs thousands of file descriptors; `.ci/long` runs it"]
 async fn two_hundred_bots_receive_every_post_in_order() {
     broadcast(200, 10_000).await.unwrap();
+}
+
+#[tokio::test]
+async fn slow_chain_of_requests_does_not_hold_up_the_timers_of_its_thread() {
+    let dirs = crate::support::Dirs::new();
+    let bot = dirs.create("ann").await;
+    let chain = tokio::spawn(async move {
+        let timer = tokio::spawn(tokio::time::sleep(Duration::from_millis(1)));
+        for _ in 0..5 {
+            std::thread::sleep(Duration::from_millis(10));
+            bot.now().await.unwrap();
+        }
+        timer.is_finished()
+    });
+    assert!(chain.await.unwrap());
 }
