@@ -1,7 +1,7 @@
 //! Reconciles one channel's ban list with the shared bans.
 //!
-//! Changes are computed when they can be sent, not when a shared ban changes. A ban that ends
-//! while others are ahead of it is therefore never set.
+//! The outstanding changes are computed anew whenever either list changes. A ban that ends while
+//! others are ahead of it is therefore never set.
 //!
 //! The *integration* is the program that connects the session to the chat network. It *reports*
 //! each channel with its ban list, and carries out the events that change the list. A listed ban is
@@ -11,7 +11,7 @@
 //! others stem from a community that the bot has moved from, or their endorsements have yet to
 //! arrive. The other bots in the channel would take their removal for an operator's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{Ban, Lift, Mask};
 use crate::config::{Channel, Config};
@@ -30,11 +30,21 @@ pub(crate) struct BanList {
     other_entries: usize,
     /// The shared bans that apply here.
     wanted: BTreeMap<String, Wanted>,
+    /// The result of [`compare`](Self::compare), which is too slow to repeat for each output line.
+    changes: Changes,
     /// The lifts that are not in the store yet.
     pub(crate) unsaved_lifts: Vec<Lift>,
     /// The number of entries at which the server has refused another.
     observed_capacity: Option<usize>,
     is_overflow_reported: bool,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Changes {
+    /// The masks to remove: those that this bot has set, and that no longer apply here.
+    obsolete: VecDeque<Mask>,
+    /// The keys of the wanted bans that are neither listed nor lifted, newest first.
+    missing: VecDeque<String>,
 }
 
 #[derive(Debug)]
@@ -73,6 +83,7 @@ impl BanList {
             listed: BTreeMap::new(),
             other_entries: 0,
             wanted: BTreeMap::new(),
+            changes: Changes::default(),
             unsaved_lifts: Vec::new(),
             observed_capacity: None,
             is_overflow_reported: false,
@@ -124,6 +135,7 @@ impl BanList {
         }
 
         self.channel = channel;
+        self.changes = self.compare();
     }
 
     /// Accepts the server's refusal of `mask` because the list is full. Without a mask, all
@@ -131,6 +143,7 @@ impl BanList {
     pub(crate) fn handle_list_full(&mut self, mask: Option<&Mask>) -> bool {
         self.listed
             .retain(|_, it| it.is_confirmed || mask.is_some_and(|mask| *mask != it.mask));
+        self.changes = self.compare();
         self.observed_capacity.replace(self.len()).is_none()
     }
 
@@ -152,7 +165,8 @@ impl BanList {
         listed.any(|it| it.is_managed && it.origin == Origin::Unchecked)
     }
 
-    /// Accepts the result of looking up an [unexplained](Self::unexplained) mask.
+    /// Accepts the result of looking up an [unexplained](Self::unexplained) mask. It takes effect
+    /// with the next [`set_shared`](Self::set_shared).
     pub(crate) fn set_is_shared(&mut self, mask: &Mask, is_shared: bool) {
         if let Some(listed) = self.listed.get_mut(mask.canonical()) {
             listed.origin = if is_shared {
@@ -211,20 +225,22 @@ impl BanList {
                 wanted.possible_lifts.push(lift);
             }
         }
+        self.changes = self.compare();
     }
 
     /// Returns the number of bans that do not fit, once for each time that the list fills up.
     pub(crate) fn take_overflow(&mut self) -> Option<usize> {
-        let overflow = self.missing().count();
-        let may_get_room = self.obsolete().next().is_some() || self.needs_lookup();
-        let is_full = overflow > 0 && self.room() == 0 && !may_get_room;
-        let is_new = is_full && !self.is_overflow_reported;
+        let overflow = self.changes.missing.len();
+        let has_overflow = self.channel.apply_bans && overflow > 0;
+        if self.is_overflow_reported {
+            // A requested ban can still be refused, so the overflow lasts until all are confirmed.
+            let mut listed = self.listed.values();
+            self.is_overflow_reported = has_overflow || listed.any(|it| !it.is_confirmed);
+            return None;
+        }
 
-        // A requested ban can still be refused, so the overflow ends only when all are confirmed.
-        let is_settled = overflow == 0 && self.listed.values().all(|it| it.is_confirmed);
-        self.is_overflow_reported = is_full || (self.is_overflow_reported && !is_settled);
-
-        is_new.then_some(overflow)
+        self.is_overflow_reported = has_overflow && !self.has_changes() && !self.needs_lookup();
+        self.is_overflow_reported.then_some(overflow)
     }
 
     /// Returns `true` if `mask` was requested, and has not been in a report since.
@@ -235,16 +251,22 @@ impl BanList {
     }
 
     pub(crate) fn has_changes(&self) -> bool {
-        self.obsolete().next().is_some() || (self.room() > 0 && self.missing().next().is_some())
+        let can_add = self.room() > 0 && !self.changes.missing.is_empty();
+        self.channel.apply_bans && (can_add || !self.changes.obsolete.is_empty())
     }
 
     /// Returns the next change of at most `max_masks` masks, and assumes that it is carried out.
     /// Removals come first, because they make room. Then the newest bans are set. If the list
     /// cannot hold all bans, the oldest are thus the ones that are left out.
     pub(crate) fn take_change(&mut self, max_masks: usize) -> Option<Event> {
+        if !self.has_changes() {
+            return None;
+        }
         let channel = self.channel.name.clone();
 
-        let masks = one_line(self.obsolete().cloned(), max_masks, |mask| mask);
+        let obsolete = self.changes.obsolete.iter().cloned();
+        let masks = one_line(obsolete, max_masks, |mask| mask);
+        self.changes.obsolete.drain(..masks.len());
         if !masks.is_empty() {
             for mask in &masks {
                 self.listed.remove(mask.canonical());
@@ -252,13 +274,10 @@ impl BanList {
             return Some(Event::Unban { channel, masks });
         }
 
-        let mut missing: Vec<_> = self.missing().collect();
-        missing.sort_by_key(|wanted| std::cmp::Reverse(wanted.rank));
-        let bans = one_line(
-            missing.into_iter().map(|wanted| wanted.ban.clone()),
-            max_masks.min(self.room()),
-            |ban| &ban.mask,
-        );
+        let missing = self.changes.missing.iter();
+        let missing = missing.map(|key| self.wanted[key].ban.clone());
+        let bans = one_line(missing, max_masks.min(self.room()), |ban| &ban.mask);
+        self.changes.missing.drain(..bans.len());
         for ban in &bans {
             let listed = Listed {
                 mask: ban.mask.clone(),
@@ -271,21 +290,20 @@ impl BanList {
         (!bans.is_empty()).then_some(Event::Ban { channel, bans })
     }
 
-    /// Returns the masks to remove: those that this bot has set, and that no longer apply here.
-    fn obsolete(&self) -> impl Iterator<Item = &Mask> {
-        let listed = self.listed.iter().take_while(|_| self.channel.apply_bans);
-        listed
+    fn compare(&self) -> Changes {
+        let listed = self.listed.iter();
+        let obsolete = listed
             .filter(|(_, it)| it.is_managed && it.origin == Origin::ThisCommunity)
-            .filter(|(key, _)| !self.wanted.contains_key(*key))
-            .map(|(_, it)| &it.mask)
-    }
+            .filter(|(key, _)| !self.wanted.contains_key(*key));
 
-    /// Returns the bans to set: those that apply here, and are neither listed nor lifted.
-    fn missing(&self) -> impl Iterator<Item = &Wanted> {
-        let wanted = self.wanted.iter().take_while(|_| self.channel.apply_bans);
-        wanted
-            .filter(|(key, it)| !self.listed.contains_key(*key) && !it.possible_lifts.is_empty())
-            .map(|(_, it)| it)
+        let mut missing = Vec::from_iter(&self.wanted);
+        missing
+            .retain(|(key, it)| !self.listed.contains_key(*key) && !it.possible_lifts.is_empty());
+        missing.sort_by_key(|(_, it)| std::cmp::Reverse(it.rank));
+        Changes {
+            obsolete: obsolete.map(|(_, it)| it.mask.clone()).collect(),
+            missing: missing.into_iter().map(|(key, _)| key.clone()).collect(),
+        }
     }
 
     fn len(&self) -> usize {
@@ -308,4 +326,53 @@ fn one_line<T>(items: impl Iterator<Item = T>, max_masks: usize, mask: fn(&T) ->
         bytes <= MAX_MASK_BYTES
     };
     items.take(max_masks).take_while(fits).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// Reports a list with the masks `*!*@N` for these numbers, or makes those the shared bans.
+    fn set(list: &mut BanList, is_report: bool, numbers: impl Iterator<Item = u16>) {
+        let masks = numbers.map(|number| format!("*!*@{number}"));
+        if is_report {
+            let bans = Vec::from_iter(masks.map(|it| json!({"mask": it, "managed": true})));
+            let channel = json!({"name": "#tea", "apply_bans": true, "bans": bans});
+            return list.update(from_value(channel).unwrap());
+        }
+        let ban = |mask| json!({"mask": mask, "scope": {}, "active": true, "endorsements_needed": 0, "endorsements": []});
+        let bans = Vec::from_iter(masks.map(|mask| from_value(ban(mask)).unwrap()));
+        list.set_shared(&bans, &Config::new("testnet", "teabot"));
+    }
+
+    #[test]
+    fn work_to_fill_a_list_is_linear() {
+        let [short, long] = [100, 1_000].map(|count| {
+            let mut list = BanList::new("#tea");
+            set(&mut list, true, 0..0);
+            set(&mut list, false, 0..count);
+            let work = allocation_counter::measure(|| while list.take_change(1).is_some() {});
+            assert_eq!(list.len(), usize::from(count));
+            work.bytes_total
+        });
+        assert!(long < 12 * short, "{short} and {long} bytes");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn changes_equal_a_full_comparison(steps: Vec<(u8, u8)>) {
+            let mut list = BanList::new("#tea");
+            for (step, bits) in steps {
+                let numbers = (0..8).filter(|number| bits >> number & 1 == 1);
+                match step % 5 {
+                    step @ (0 | 1) => set(&mut list, step == 0, numbers),
+                    2 => _ = list.handle_list_full(None),
+                    _ => _ = list.take_change(2),
+                }
+                assert_eq!(list.changes, list.compare());
+            }
+        }
+    }
 }
