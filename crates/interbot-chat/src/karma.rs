@@ -9,6 +9,8 @@ use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
 use crate::import::Rejection;
 
 pub(crate) const NAMESPACE: &str = "chat-karma";
+/// The greatest limit of [`Counter::top`].
+const MAX_RANKED: u32 = 1_000;
 
 /// The community's karma scores. Concurrent changes on different bots all count.
 #[derive(Clone, Debug)]
@@ -93,14 +95,16 @@ impl Karma {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn top(&self, count: usize) -> Result<Vec<(String, i64)>, Error> {
-        // The common scores have an empty prefix, which matches the channels' scores too. So
-        // `Counter::top` cannot select them, and all scores are ranked and filtered here.
-        let mut scores = self
-            .counter
-            .scan(self.scope.prefix())
-            .collect_valid()
-            .await?;
-        scores.sort_by_key(|score| std::cmp::Reverse(score.total));
+        let prefix = self.scope.prefix();
+        let mut scores = self.counter.top(prefix, MAX_RANKED).await?;
+
+        // The common scores have an empty prefix, which matches the channels' scores too. If those
+        // leave too few places in the ranking, all scores are needed.
+        let in_scope = scores.iter().filter_map(|it| self.scope.strip(&it.key));
+        if in_scope.count() < count && scores.len() == MAX_RANKED as usize {
+            scores = self.counter.scan(prefix).collect_valid().await?;
+            scores.sort_by_key(|score| std::cmp::Reverse(score.total));
+        }
         Ok(scores
             .into_iter()
             .filter_map(|score| Some((self.scope.strip(&score.key)?.into(), score.total)))
