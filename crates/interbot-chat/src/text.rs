@@ -34,6 +34,10 @@ pub(crate) fn mark(line: &str) -> String {
 
 /// Removes IRC formatting codes, replaces other control characters with spaces, and trims.
 pub(crate) fn plain(text: &str) -> String {
+    if !text.contains(char::is_control) {
+        return text.trim().to_owned();
+    }
+
     let mut output = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(character) = chars.next() {

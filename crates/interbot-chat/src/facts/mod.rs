@@ -4,12 +4,11 @@ mod bulk;
 mod key;
 mod revert;
 
-use std::future::ready;
 use std::time::Duration;
 
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{Stream, TryStreamExt, stream};
 use interbot::UnixMillis;
-use interbot::api::{Error, ErrorKind, NamedBot};
+use interbot::api::{self, Entry, Error, ErrorKind, NamedBot};
 use interbot::client::{Bot, Map};
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +19,15 @@ pub(crate) use key::{KeyScope, fold};
 pub use revert::RevertReport;
 pub(crate) use revert::{Confidence, Revert};
 
-use crate::{invalid, text, well_typed};
+use crate::{invalid, text};
 
 pub(crate) const NAMESPACE: &str = "chat-facts";
 pub(crate) const ALIAS_TAG: &str = "<alias>";
 const MAX_TEXT_LEN: usize = 4_000;
 pub(crate) const MAX_NICK_LEN: usize = 64;
 const MAX_ALIAS_DEPTH: usize = 5;
+/// Other requests wait for one page of each running scan, and visitors can start dozens of scans.
+const PAGE_LEN: u32 = 128;
 /// A forgotten factoid is stored with an empty text for as long as the history is kept (E-11).
 /// Unlike a tombstone, that version names the user, and a scan finds it.
 const FORGOTTEN_TTL: Duration = Duration::from_secs(30 * 86_400);
@@ -365,27 +366,38 @@ impl Facts {
         // A later match in a key displaces one in a text, so only the former can end the scan.
         let mut entries = self.scan();
         while by_key.len() < limit
-            && let Some(fact) = entries.try_next().await?
+            && let Some(entry) = entries.try_next().await?
         {
-            let Some(fact) = fact.unless_forgotten() else {
-                continue;
-            };
-            if fold(&fact.key).contains(&query) {
-                by_key.push(fact);
-            } else if by_text.len() < limit && fold(&fact.text).contains(&query) {
-                by_text.push(fact);
+            let has_query = |fact: Fact| fold(&text::plain(&fact.text)).contains(&query);
+            let key = self.scope.strip(&entry.key);
+            if key.is_some_and(|key| key.contains(&query)) {
+                by_key.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
+            } else if by_text.len() < limit && peek(&entry).is_some_and(has_query) {
+                by_text.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
             }
         }
 
         Ok(by_key.into_iter().chain(by_text).take(limit).collect())
     }
 
-    /// Returns the valid factoids of this scope, including forgotten ones.
-    fn scan(&self) -> impl Stream<Item = Result<Fact, Error>> + Unpin {
-        well_typed(self.map.scan(self.scope.prefix())).try_filter_map(|entry| {
-            let key = self.scope.strip(&entry.key);
-            ready(Ok(key.and_then(|key| entry.value.validated(key))))
-        })
+    /// Returns the entries that may belong to this scope.
+    fn scan(&self) -> impl Stream<Item = Result<Entry, Error>> + Unpin {
+        let first = api::Scan::new(NAMESPACE).with_prefix(self.scope.prefix());
+        let pages = stream::try_unfold(Some(first.with_limit(PAGE_LEN)), async |request| {
+            let Some(request) = request else {
+                return Ok::<_, Error>(None);
+            };
+            let page = self.bot.request(request.clone()).await?;
+            let next = page.next.map(|cursor| request.with_cursor(cursor));
+            Ok(Some((stream::iter(page.items.into_iter().map(Ok)), next)))
+        });
+        Box::pin(pages.try_flatten())
+    }
+
+    /// Returns the factoid in `entry` if it is valid and of this scope, even if it is forgotten.
+    fn decode(&self, entry: &Entry) -> Option<Fact> {
+        let fact: Fact = entry.value.decode().ok()?;
+        fact.validated(self.scope.strip(&entry.key)?)
     }
 
     /// Makes `fact` the current version again for the chat user `by`. `None` forgets the factoid.
@@ -421,6 +433,12 @@ impl Facts {
             put.await
         }
     }
+}
+
+/// Reads a factoid without the checks of [`Facts::decode`], which cost several times as much. The
+/// result serves only to select entries.
+fn peek(entry: &Entry) -> Option<Fact> {
+    serde_json::from_slice(entry.value.as_bytes()).ok()
 }
 
 pub(crate) fn unknown(key: &Key) -> Error {

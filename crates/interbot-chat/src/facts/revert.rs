@@ -10,7 +10,7 @@ use futures_util::TryStreamExt;
 use interbot::UnixMillis;
 use interbot::api::Error;
 
-use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, fold};
+use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, fold, peek};
 use crate::text;
 
 /// What [`Facts::revert`] has done with the factoids that the user had changed.
@@ -90,8 +90,10 @@ impl Revert {
         };
 
         let mut entries = facts.scan();
-        while let Some(current) = entries.try_next().await? {
-            if current.changed_at >= Some(revert.since) {
+        while let Some(entry) = entries.try_next().await? {
+            if peek(&entry).is_some_and(|it| it.changed_at >= Some(revert.since))
+                && let Some(current) = facts.decode(&entry)
+            {
                 revert.classify(current).await?;
             }
         }

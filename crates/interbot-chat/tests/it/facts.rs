@@ -583,3 +583,32 @@ fn karma_import_merges_spellings_and_keeps_existing_scores() {
         assert_eq!(karma.in_channel(None).top(9).await.unwrap(), []);
     });
 }
+
+#[test]
+fn search_revert_and_ranking_cost_little_more_than_their_reads() {
+    const COUNT: u64 = 3_000;
+    let allocations = |work: &str| {
+        let run = async |sim: Sim| {
+            let bot = sim.create("teabot").await;
+            let facts = Facts::new(&bot);
+            let karma = Karma::new(&bot);
+            let names = || (0..COUNT).map(|number| number.to_string());
+            let texts = names().map(|name| Fact::new(name, "hot", "ann")).collect();
+            let scores = names().zip(0..).collect();
+            let _ = facts.import(texts, ImportOptions::default()).await.unwrap();
+            let _ = karma.import(scores).await.unwrap();
+            match work {
+                "scan" => _ = bot.map::<Fact>("chat-facts").scan("").collect_valid().await,
+                "search" => assert_eq!(facts.search("999", 9).await.unwrap().len(), 3),
+                "revert" => _ = facts.revert("eve", DAY, "ann").await.unwrap(),
+                "top" => _ = bot.counter("chat-karma").top("", 1_000).await,
+                _ => assert_eq!(karma.top(1).await.unwrap(), [("2999".into(), 2_999)]),
+            }
+        };
+        allocation_counter::measure(|| Sim::run(1, run)).count_total
+    };
+    for (work, read) in [("search", "scan"), ("revert", "scan"), ("karma", "top")] {
+        let limit = allocations(read) + 2 * COUNT;
+        assert!(allocations(work) < limit, "{work}");
+    }
+}
