@@ -137,7 +137,7 @@ impl Requests {
             Request::Append(params) => collections::append(cx, params),
             Request::GetRecord(params) => collections::get_record(cx.core, &params),
             Request::RemoveRecord(params) => collections::remove_record(cx, params),
-            Request::ScanRecords(params) => self.log_scans.scan(cx.core, &params),
+            Request::ScanRecords(params) => collections::scan_records(cx.core, &params),
             Request::RandomRecord(params) => collections::random_record(cx.core, &params),
             Request::CountRecords(params) => collections::count_records(cx.core, &params),
             Request::GetEndorsed(params) => read::get_endorsed(cx.core, &params),

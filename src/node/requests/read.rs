@@ -10,9 +10,7 @@ use crate::api::text::format_time;
 use crate::api::{self, Error, MergeKind, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
-use crate::protocol::data::store::{
-    PastKey, PastQuery, ResolvedValue, ScanCursor, ValueSource, WriteError,
-};
+use crate::protocol::data::store::{PastKey, PastQuery, ResolvedValue, ScanCursor, WriteError};
 use crate::protocol::data::{MAX_KEY_LEN, Namespace, SignedEntry, Value, is_valid_key};
 
 /// Maximum number of items in a page.
@@ -114,29 +112,6 @@ pub(super) fn value_author(
     (namespace.kind() == MergeKind::PerAuthor).then(|| author.unwrap_or(core.id()))
 }
 
-/// Reads a key. `author` is the result of [`value_author`].
-pub(super) fn read_entry(
-    core: &Core,
-    namespace: Namespace,
-    author: Option<BotId>,
-    key: &str,
-    missing: &mut MissingBlobs,
-) -> Option<api::Entry> {
-    let store = core.store();
-    let wall = core.now().wall;
-    let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
-    let ValueSource::Member(writer, version) = source else {
-        return None;
-    };
-    Some(api::Entry {
-        key: key.into(),
-        value: missing.add(value),
-        author: core.members().named(writer),
-        written_at: version.time(),
-        expires_at: store.expiry(namespace, author.as_ref(), key),
-    })
-}
-
 /// Describes the endorsed value `resolved` of a key.
 pub(super) fn endorsed_entry(
     core: &Core,
@@ -163,7 +138,9 @@ pub(super) fn get(core: &Core, params: &api::Get) -> Result<Reply, Error> {
     check_key(&params.key)?;
     let author = value_author(core, namespace, params.author);
     let mut missing = MissingBlobs::default();
-    let entry = read_entry(core, namespace, author, &params.key, &mut missing);
+    let signed = (core.store()).get_entry(core.now().wall, namespace, author.as_ref(), &params.key);
+    let entry =
+        signed.and_then(|signed| Some(describe(core, signed, signed.value()?, &mut missing)));
     Ok(Reply::Incomplete(Response::Get(entry), missing))
 }
 
@@ -177,22 +154,24 @@ pub(super) fn scan(core: &Core, params: &api::Scan) -> Result<Reply, Error> {
 
     // Select the keys of the page by the sizes of their values.
     let wall = core.now().wall;
+    let entries = (core.store()).effective_entries(wall, namespace, &params.prefix, after.as_ref());
     let (found, next) = take_page(
-        core.store()
-            .scan(wall, namespace, &params.prefix, after.as_ref()),
+        entries.filter_map(|signed| Some((signed, signed.value()?))),
         params.limit,
-        |item| item.value.length(),
-        |item| match item.author {
-            Some(author) => format!("{}{CURSOR_SEPARATOR}{author}", item.key),
-            None => item.key.into(),
+        |(_, value)| value.length(),
+        |(signed, _)| match params.kind {
+            MergeKind::PerAuthor => {
+                format!("{}{CURSOR_SEPARATOR}{}", signed.key(), signed.author())
+            }
+            _ => signed.key().into(),
         },
     )?;
 
     // Values that are blobs are only noted here, and loaded before the response is sent.
     let mut missing = MissingBlobs::default();
     let items = found
-        .iter()
-        .filter_map(|item| read_entry(core, namespace, item.author, item.key, &mut missing))
+        .into_iter()
+        .map(|(signed, value)| describe(core, signed, value, &mut missing))
         .collect();
     Ok(Reply::Incomplete(
         Response::Scan(api::Page { items, next }),
@@ -234,7 +213,7 @@ pub(super) fn revisions(core: &Core, mut history: Vec<SignedEntry>) -> (Response
 }
 
 /// Describes the write `signed`, with this `value`.
-fn describe(
+pub(super) fn describe(
     core: &Core,
     signed: &SignedEntry,
     value: Value,

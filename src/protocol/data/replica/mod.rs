@@ -615,6 +615,14 @@ impl Replica {
         self.drive();
     }
 
+    /// Prepares a read of the store's [records](EntryStore::records) at the time `now`.
+    pub(crate) fn sort_log(&mut self, now: Now, namespace: Namespace, prefix: &str) {
+        // This removes the records that have expired since the last input.
+        self.update_time(now);
+        self.drive();
+        self.store.sort_log(namespace, prefix);
+    }
+
     /// Deletes the history of `author`. The result is emitted as an event with this `ticket`.
     pub(crate) fn purge_history(&mut self, now: Now, ticket: u64, author: BotId) {
         self.update_time(now);

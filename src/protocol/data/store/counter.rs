@@ -83,9 +83,19 @@ impl EntryStore {
         prefix: &str,
         after: Option<&str>,
     ) -> impl Iterator<Item = (&str, i64)> + use<'_> {
-        let keys = self.scan_keys(namespace, prefix, after);
-        keys.take_while(move |_| namespace.kind() == MergeKind::Counter)
-            .map(move |key| (key, self.counter(namespace, key)))
+        let mut shards = self
+            .visible_after(namespace, prefix, after.map(|key| (key, None)))
+            .map_while(|signed| Some((signed.key(), i128::from(signed.counter_shard()?.total))))
+            .peekable();
+
+        // The shards of a counter are adjacent.
+        core::iter::from_fn(move || {
+            let (key, mut sum) = shards.next()?;
+            while let Some((_, total)) = shards.next_if(|(other, _)| *other == key) {
+                sum += total;
+            }
+            Some((key, clamp(sum)))
+        })
     }
 
     /// Returns `true` if a member has added to the counter `key` since it was last deleted, even if

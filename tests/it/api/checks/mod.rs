@@ -6,7 +6,6 @@ mod calls;
 mod data;
 mod downloads;
 mod events;
-mod log_cache;
 mod messages;
 mod settings;
 mod voting;

@@ -43,7 +43,7 @@ fn reads_skip_expired_values_before_the_timer_has_run() {
         .write(T0, NOTES, "a", inline("x"), Some(after(1)))
         .unwrap();
     for (now, count) in [(T0, 1), (after(1), 0)] {
-        assert_eq!(store.effective_entries(now, NOTES, "").count(), count);
+        assert_eq!(store.effective_entries(now, NOTES, "", None).count(), count);
         assert_eq!(store.endorsements(now, NOTES, "a").count(), count);
     }
 }
