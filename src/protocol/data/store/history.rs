@@ -219,6 +219,11 @@ impl History {
         self.shelves.values().any(|shelf| !shelf.pages.is_empty())
     }
 
+    pub(super) fn has_page(&self, id: ShelfId, row: Row) -> bool {
+        let shelf = self.shelves.get(&id);
+        shelf.is_some_and(|shelf| shelf.pages.contains_key(&row))
+    }
+
     /// Iterates over `author`'s shelves up to the level `max_level`, lowest first.
     fn shelves_of(&self, author: BotId, max_level: u8) -> impl Iterator<Item = (&ShelfId, &Shelf)> {
         let id = |level| ShelfId { author, level };

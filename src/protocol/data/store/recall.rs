@@ -12,8 +12,8 @@ use core::cmp::Reverse;
 use bytes::Bytes;
 
 use super::history::{self, RetiredEntry, ShelfId, excess_version, short_key_hash};
-use super::index::{key_path, prefix_path};
-use super::past::{PastQuery, PastRead};
+use super::index::key_path;
+use super::past::{PastQuery, PastRead, PastScan};
 use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
 use super::{Admission, ChangeCause, EntryStore, StoreAction, StoreEvent};
 use crate::identity::BotId;
@@ -88,6 +88,8 @@ pub(super) struct Recall {
     pub(super) checked_policy: Option<PolicyDigest>,
     /// `true` if the history holds an entry that a later start may be able to reinstate.
     has_future_entry: bool,
+    /// The latest scan of the past, until its last page has been read or it is abandoned.
+    pub(super) past_scan: Option<PastScan>,
 }
 
 impl EntryStore {
@@ -231,7 +233,7 @@ impl EntryStore {
     }
 
     /// Scans what is in memory, and lists the pages that `task` needs.
-    fn start_task(&self, mut task: RecallTask) -> RunningTask {
+    fn start_task(&mut self, mut task: RecallTask) -> RunningTask {
         // A read starts with the entries in the tree, and narrows down the part of the history that
         // is searched. A reinstatement searches all of it, and a purge none.
         let mut only_author = None;
@@ -246,10 +248,8 @@ impl EntryStore {
                 only_key = Some(short_key_hash(read.namespace, &read.key));
             }
             RecallTask::ReadPast { read, .. } => {
-                let path = prefix_path(read.query.namespace, &read.query.prefix);
-                for stored in self.index.under(&path) {
-                    read.add_current(stored);
-                }
+                read.add_current(&self.index);
+                self.resume_past_scan(read);
                 only_at = Some(read.query.at);
             }
             RecallTask::Reinstate { .. } => {}
@@ -261,7 +261,8 @@ impl EntryStore {
 
         // The tails are in memory, and are scanned at once. A page has to be loaded, unless its
         // summary shows that it lacks the key, or that all its entries had left the tree by the
-        // time that is being read.
+        // time that is being read. A scan of the past also skips the pages that it has kept.
+        let past_scan = self.recall.past_scan.as_ref().filter(|_| only_at.is_some());
         let mut pages = Vec::new();
         for (&id, shelf) in &self.history.shelves {
             if only_author.is_some_and(|author| author != id.author) {
@@ -274,7 +275,8 @@ impl EntryStore {
                 let may_have_key =
                     only_key.is_none_or(|key| summary.keys.binary_search(&key).is_ok());
                 let may_cover_time = only_at.is_none_or(|at| at < summary.retired_at);
-                if may_have_key && may_cover_time {
+                let is_kept = past_scan.is_some_and(|scan| scan.has_page(row));
+                if may_have_key && may_cover_time && !is_kept {
                     pages.push((id, row));
                 }
             }
@@ -282,11 +284,28 @@ impl EntryStore {
         RunningTask { task, pages }
     }
 
+    /// Passes to `read` what the earlier requests of its scan have loaded.
+    fn resume_past_scan(&mut self, read: &mut PastRead) {
+        let previous = self.recall.past_scan.take();
+        let scan = PastScan::resume(previous, &read.query, self.notes.running_time());
+        for (id, row, retired) in scan.entries_after(read.query.after.as_deref()) {
+            if read.ends_before(retired.signed.key()) {
+                break;
+            }
+            if self.history.has_page(id, row)
+                && self.is_retained(id, retired)
+                && self.has_blob_of(&retired.signed)
+            {
+                read.add_retired(retired);
+            }
+        }
+        self.recall.past_scan = Some(scan);
+    }
+
     /// Passes the entries of a loaded page to `task`. `value` is its storage item, if that exists.
     fn scan_page(&mut self, task: &mut RecallTask, id: ShelfId, row: Row, value: Option<&Bytes>) {
         // The page may have been evicted since the task started.
-        let shelf = self.history.shelves.get(&id);
-        if !shelf.is_some_and(|shelf| shelf.pages.contains_key(&row)) {
+        if !self.history.has_page(id, row) {
             return;
         }
 
@@ -297,14 +316,20 @@ impl EntryStore {
             return self.notify(StoreEvent::HistoryDamaged);
         };
 
-        // A page stays until its newest entry expires, so it can hold older ones that have expired.
+        if let (RecallTask::ReadPast { .. }, Some(scan)) = (&task, &mut self.recall.past_scan) {
+            scan.keep_page(id, row, &page);
+        }
+        for retired in page.iter().filter(|retired| self.is_retained(id, retired)) {
+            self.scan_entry(task, retired);
+        }
+    }
+
+    /// Returns `false` if an entry of a page on the shelf `id` has expired. The page stays until
+    /// its newest entry does.
+    fn is_retained(&self, id: ShelfId, retired: &RetiredEntry) -> bool {
         let retention_ms = self.policy.retention_ms();
         let now = self.index.clock();
-        for retired in page {
-            if !id.expires() || !history::is_past_retention(retired.retired_at, retention_ms, now) {
-                self.scan_entry(task, &retired);
-            }
-        }
+        !id.expires() || !history::is_past_retention(retired.retired_at, retention_ms, now)
     }
 
     /// Adds an entry of the history to what `task` has found, if it is relevant.
@@ -368,6 +393,9 @@ impl EntryStore {
                 self.notify(StoreEvent::History { ticket, entries });
             }
             RecallTask::ReadPast { ticket, read } => {
+                if !read.has_more() {
+                    self.recall.past_scan = None;
+                }
                 let keys = read.finish(&self.index.hasher);
                 self.notify(StoreEvent::Past { ticket, keys });
             }

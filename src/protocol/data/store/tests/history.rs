@@ -471,7 +471,7 @@ fn voided_entries_survive_a_start_in_the_wrong_year() {
 }
 
 /// Reads a namespace as it was at the time `at`, with pages of `limit` keys.
-fn read_past(
+pub(super) fn read_past(
     disk: &mut Disk,
     store: &mut EntryStore,
     namespace: Namespace,

@@ -8,6 +8,7 @@ mod events;
 mod gc;
 mod greatest_version;
 mod history;
+mod indices;
 mod merging;
 mod model;
 mod quotas;

@@ -1,0 +1,156 @@
+//! Tests that the sorted logs and the kept pages of a scan of the past never change a result.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::history::{Disk, kilobyte, read_past, write_keys};
+use super::model::{any_entry, any_floor_entry};
+use super::*;
+use crate::protocol::data::store::history::{RetiredEntry, ShelfId};
+use crate::protocol::data::store::past::PastScan;
+
+/// The first three are also keys of [`any_entry`] and [`write_keys`].
+const KEYS: [&str; 7] = ["key 1", "key 2", "10", "a/1", "a/2", "a/", "a/b/1"];
+
+#[derive(Clone, Debug)]
+enum Step {
+    Merge(SignedEntry),
+    Write(&'static str, Option<u64>),
+    Delete(&'static str),
+    SetDay(u64),
+    SetPolicy(DataPolicy),
+    Collect,
+    Purge,
+}
+
+fn any_step() -> impl Strategy<Value = Step> {
+    let key = || proptest::sample::select(&KEYS[..]);
+    let policies = [policy(&[1, 2, 3, 4]), policy_without_4(Some(after(15)))];
+    prop_oneof![
+        8 => any_entry().prop_map(Step::Merge),
+        1 => any_floor_entry().prop_map(Step::Merge),
+        6 => (key(), proptest::option::of(1..5_u64)).prop_map(|(key, days)| Step::Write(key, days)),
+        2 => key().prop_map(Step::Delete),
+        3 => prop_oneof![4 => 0..8_u64, 1 => Just(40)].prop_map(Step::SetDay),
+        2 => proptest::sample::select(policies.to_vec()).prop_map(Step::SetPolicy),
+        1 => Just(Step::Collect),
+        1 => Just(Step::Purge),
+    ]
+}
+
+/// Applies `step`. The store may refuse a write.
+fn apply(store: &mut EntryStore, step: Step) {
+    let now = store.index.clock();
+    match step {
+        Step::Merge(signed) => _ = store.merge(now, &signed),
+        Step::Write(key, days) => {
+            let expiry = days.map(|days| UnixMillis(now.0 + days * DAY));
+            _ = store.write(now, TOPICS, key, inline("x"), expiry);
+        }
+        Step::Delete(key) => _ = store.delete(now, TOPICS, key),
+        Step::SetDay(day) => store.handle_timeout(after(day * DAY)),
+        Step::SetPolicy(policy) => store.set_policy(now, policy),
+        Step::Collect => run_for_days(store, 31, now),
+        Step::Purge => store.purge_history(7, id(4)),
+    }
+}
+
+/// Returns a store in which 400 values of the time `after(10)` are overwritten, and most of them
+/// are in pages.
+fn overwritten() -> (EntryStore, Disk) {
+    let mut store = synchronised_store(1);
+    write_keys(&mut store, 400, 10, &some_inline("old"));
+    write_keys(&mut store, 400, 20, &some_inline("new"));
+    let mut disk = Disk::default();
+    disk.run(&mut store);
+    (store, disk)
+}
+
+fn query(ms: u64, limit: usize) -> PastQuery {
+    PastQuery {
+        namespace: TOPICS,
+        prefix: String::new(),
+        at: after(ms),
+        after: Some("1".into()),
+        limit,
+    }
+}
+
+/// Asserts that each log has the records that a full scan finds.
+fn assert_logs_match_scan(store: &mut EntryStore) {
+    for prefix in ["", "a/", "a/b/"] {
+        store.sort_log(TOPICS, prefix);
+        let is_record = |signed: &&SignedEntry| {
+            let id = signed.key().strip_prefix(prefix);
+            let winner = store.get_entry(store.index.clock(), TOPICS, None, signed.key());
+            winner == Some(*signed) && id.is_some_and(|id| !id.is_empty() && !id.contains('/'))
+        };
+        let mut expected = Vec::from_iter(store.index.iter().filter(is_record));
+        expected.sort_by_key(|signed| (signed.since(), signed.key()));
+
+        let records = store.records(TOPICS, prefix);
+        let found = (0..records.len()).filter_map(|position| records.get(position));
+        assert_eq!(Vec::from_iter(found), expected, "{prefix:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn indices_agree_with_a_full_scan(steps in vec((any_step(), 0..8_u8), 1..40)) {
+        let (mut store, mut disk) = overwritten();
+        for (step, choice) in steps {
+            apply(&mut store, step);
+            disk.run(&mut store);
+            assert_logs_match_scan(&mut store);
+
+            let keys = ["key 0", "key 1"].into_iter();
+            let counters = keys.filter(|key| store.has_counter(KARMA, key));
+            let totals = counters.map(|key| (key, store.counter(KARMA, key)));
+            prop_assert!(store.scan_counters(KARMA, "", None).eq(totals));
+
+            // The first read mostly continues the scan of the previous step, and the second loads
+            // every page again.
+            let query = query(if choice == 0 { 20 } else { 10 }, 50);
+            store.read_past(7, query.clone());
+            let resumed = disk.run(&mut store);
+            store.recall.past_scan = None;
+            store.read_past(7, query);
+            prop_assert_eq!(resumed, disk.run(&mut store));
+        }
+    }
+}
+
+#[test]
+fn scan_of_the_past_loads_each_page_once_and_keeps_none_afterwards() {
+    let (mut store, mut disk) = overwritten();
+    let past = read_past(&mut disk, &mut store, TOPICS, after(10), 7);
+    assert_eq!(past.iter().flat_map(|key| &key.entries).count(), 400);
+    assert_eq!(disk.loads, disk.pages().len());
+    assert!(store.recall.past_scan.is_none());
+
+    store.read_past(7, query(10, 7));
+    disk.run(&mut store);
+    for (seconds, is_kept) in [(59, true), (1, false)] {
+        store.add_running_time(Duration::from_secs(seconds));
+        store.handle_timeout(after(20));
+        assert_eq!(store.recall.past_scan.is_some(), is_kept);
+    }
+}
+
+#[test]
+fn scan_of_the_past_keeps_at_most_64_mib() {
+    let retired = RetiredEntry {
+        retired_at: after(20),
+        lifetime_ms: 20,
+        signed: signed_at(4, T0, TOPICS, "a", &kilobyte(1)),
+    };
+    let author = id(4);
+    let page = alloc::vec![retired; 32];
+    let mut scan = PastScan::resume(None, &query(10, 1), Duration::ZERO);
+    for row in 0..2_048 {
+        scan.keep_page(ShelfId { author, level: 0 }, row, &page);
+    }
+    assert!(scan.has_page(1_024) && !scan.has_page(2_047));
+}
