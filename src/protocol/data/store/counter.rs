@@ -223,11 +223,8 @@ impl EntryStore {
     fn counters_to_fold(&self) -> Vec<(Namespace, String)> {
         // Count the effective shards of earlier runs, including the base.
         let mut old_shards: BTreeMap<(Namespace, &str), usize> = BTreeMap::new();
-        for signed in self.index.by_author(&self.local_id) {
-            if signed.counter_shard().is_some()
-                && !self.shard_ids.includes(signed)
-                && !self.index.is_hidden(signed)
-            {
+        for signed in self.index.visible_under(&[MergeKind::Counter as u8]) {
+            if signed.author() == self.local_id && !self.shard_ids.includes(signed) {
                 *old_shards
                     .entry((signed.namespace(), signed.key()))
                     .or_default() += 1;
