@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
-use bech32::{Bech32m, Hrp};
+use bech32::{Bech32m, ByteIterExt, Fe32IterExt, Hrp};
 use ed25519_dalek::pkcs8::{DecodePrivateKey, DecodePublicKey};
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use sha2::{Digest, Sha256};
@@ -21,6 +21,10 @@ const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 /// Parsing and [`from_bytes`](Self::from_bytes) accept only canonical encodings of points of prime
 /// order. The text form is Bech32m (BIP 350) with the prefix `bot`. It has 62 lower-case letters
 /// and digits, which chat clients leave unchanged, and its checksum detects typing errors.
+///
+/// Deserialising validates an id too, except for the author of an `api::Entry` or `api::LogRecord`.
+/// The bot that returns those has validated it, so only its checksum and encoding are checked, and
+/// that it is not of small order.
 ///
 /// ```
 /// let identity = interbot::Identity::from_seed([7; 32]);
@@ -132,6 +136,17 @@ impl BotId {
         Self(bytes)
     }
 
+    /// Parses the id of a member that a bot has reported, and so has validated itself.
+    ///
+    /// This omits the arithmetic of [`from_bytes`](Self::from_bytes). It still refuses the keys of
+    /// small order, for which anyone can sign.
+    #[cfg(all(feature = "node", feature = "serde"))]
+    pub(crate) fn parse_reported(text: &str) -> Result<Self, IdError> {
+        let bytes = *decode(text, "a bot id", "bot")?;
+        let is_valid = crate::crypto::is_wire_key(&bytes);
+        is_valid.then_some(Self(bytes)).ok_or(IdError::WeakKey)
+    }
+
     /// Returns the encoded Ed25519 public key.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
@@ -141,9 +156,9 @@ impl BotId {
     /// Returns the first 12 characters of the id's text form, as used in logs.
     #[must_use]
     pub fn short(&self) -> String {
-        let mut text = encode(ID_PREFIX, &self.0);
-        text.truncate(12);
-        text
+        let data = self.0.iter().copied().bytes_to_fes();
+        let encoder = data.with_checksum::<Bech32m>(&ID_PREFIX);
+        encoder.chars().take(12).collect()
     }
 }
 
@@ -153,31 +168,26 @@ fn encode(prefix: Hrp, data: &[u8; 32]) -> String {
         .expect("32 bytes and a short prefix fit a Bech32m string")
 }
 
-/// Decodes 32 bytes from Bech32m (rule L-8). `shown` is `prefix` as a string, and `what` names the
-/// kind of id or key in errors.
+/// Decodes 32 bytes from Bech32m (rule L-8). `what` names the kind of id or key in errors.
 fn decode(
     text: &str,
     what: &'static str,
-    prefix: Hrp,
-    shown: &'static str,
+    prefix: &'static str,
 ) -> Result<Zeroizing<[u8; 32]>, IdError> {
     let text = text.trim();
 
     // The prefix and the length are checked before the checksum, so that the error can tell another
     // kind of key, or a truncated one, from a typing error. In Bech32m, a `1` separates the prefix
     // from the data.
-    let has_prefix = text.get(..shown.len() + 1).is_some_and(|head| {
-        head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown)
+    let has_prefix = text.get(..prefix.len() + 1).is_some_and(|head| {
+        head.as_bytes()[prefix.len()] == b'1' && head[..prefix.len()].eq_ignore_ascii_case(prefix)
     });
     if !has_prefix {
-        return Err(IdError::InvalidPrefix {
-            what,
-            prefix: shown,
-        });
+        return Err(IdError::InvalidPrefix { what, prefix });
     }
 
     // The prefix is followed by the separator, 52 data characters and 6 checksum characters.
-    let expected = shown.len() + 59;
+    let expected = prefix.len() + 59;
     let found = text.chars().count();
     if found != expected {
         return Err(IdError::InvalidLength {
@@ -197,9 +207,8 @@ fn decode(
         filled += 1;
     }
 
-    // L-8: 52 characters hold four bits more than 32 bytes, and the decoder ignores them. Encoding
-    // the bytes again rejects a text in which these padding bits are not zero.
-    if filled != 32 || encode(prefix, &out).as_str() != text.to_ascii_lowercase() {
+    // L-8: 52 characters hold four bits more than 32 bytes, and these must be zero.
+    if filled != 32 || checked.validate_segwit_padding().is_err() {
         return Err(IdError::InvalidChecksum { what });
     }
     Ok(out)
@@ -209,7 +218,7 @@ impl FromStr for BotId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        Self::from_bytes(*decode(text, "a bot id", ID_PREFIX, "bot")?)
+        Self::from_bytes(*decode(text, "a bot id", "bot")?)
     }
 }
 
@@ -287,7 +296,6 @@ impl Identity {
         Ok(Self::from_seed(*decode(
             text,
             "a bot's secret key",
-            SECRET_PREFIX,
             "botsecret",
         )?))
     }
@@ -574,6 +582,16 @@ MCowBQYDK2VuAyEAjaBnDF2OFcLFiBU4pZ5DcgWRxZXlKS5FyAQJEEqFkVI=
                 label: "PRIVATE KEY"
             })
         );
+    }
+
+    #[cfg(all(feature = "node", feature = "serde"))]
+    #[test]
+    fn reported_id_is_refused_if_it_is_cut_or_anyone_can_sign_for_it() {
+        let text = id().to_string();
+        assert_eq!(BotId::parse_reported(&text), Ok(id()));
+        assert!(BotId::parse_reported(&text[..61]).is_err());
+        let weak = encode(ID_PREFIX, &[0; 32]);
+        assert_eq!(BotId::parse_reported(&weak), Err(IdError::WeakKey));
     }
 
     #[test]

@@ -63,6 +63,8 @@ macro_rules! request_types {
     };
 }
 
+#[cfg(feature = "serde")]
+mod author_serde;
 mod collections;
 mod constructors;
 mod data;
