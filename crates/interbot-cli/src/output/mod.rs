@@ -73,7 +73,14 @@ impl Output {
         if text.is_empty() {
             return Ok(());
         }
-        writeln!(anstream::stdout().lock(), "{text}")
+
+        // The stream would remove styles piece by piece, with a system call for each line.
+        let mut stdout = anstream::stdout().lock();
+        if stdout.current_choice() == anstream::ColorChoice::Never {
+            let plain = anstream::adapter::strip_str(&text).to_string();
+            return writeln!(stdout.into_inner(), "{plain}");
+        }
+        writeln!(stdout, "{text}")
     }
 
     /// Writes bytes to standard output unchanged, in either format.

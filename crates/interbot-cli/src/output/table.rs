@@ -91,7 +91,7 @@ impl Table {
         for row in &self.rows {
             widths.resize(widths.len().max(row.len()), 0);
             for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.text.width().max(*width);
+                *width = text_width(&cell.text).max(*width);
             }
         }
         widths
@@ -105,38 +105,49 @@ impl fmt::Display for Table {
         }
 
         let widths = self.widths();
-        let mut lines = Vec::new();
         if !self.header.is_empty() {
-            let titles = self
-                .header
-                .iter()
-                .map(|title| (title.to_uppercase(), Style::new().bold()));
-            lines.push(align(titles, &widths));
+            let titles = Vec::from_iter(self.header.iter().map(|title| title.to_uppercase()));
+            let cells = titles.iter().map(|title| (title, Style::new().bold()));
+            align(f, cells, &widths)?;
         }
-        for row in &self.rows {
-            lines.push(align(
-                row.iter()
-                    .map(|cell| (cell.text.clone(), cell.tone.style())),
-                &widths,
-            ));
+        for (index, row) in self.rows.iter().enumerate() {
+            if index > 0 || !self.header.is_empty() {
+                f.write_str("\n")?;
+            }
+            let cells = row.iter().map(|cell| (&cell.text, cell.tone.style()));
+            align(f, cells, &widths)?;
         }
-        f.write_str(&lines.join("\n"))
+        Ok(())
     }
 }
 
-/// Joins styled cells into a line without trailing spaces.
-fn align(cells: impl Iterator<Item = (String, Style)>, widths: &[usize]) -> String {
+/// Writes styled cells as a line without trailing spaces.
+fn align<'a>(
+    f: &mut fmt::Formatter<'_>,
+    cells: impl Iterator<Item = (&'a String, Style)>,
+    widths: &[usize],
+) -> fmt::Result {
     // Padding is written only when a cell with text follows it.
-    let mut line = String::new();
     let mut padding = 0;
     for ((text, style), width) in cells.zip(widths) {
         if !text.is_empty() {
-            line += &format!("{}{style}{text}{style:#}", " ".repeat(padding));
-            padding = 0;
+            for _ in 0..std::mem::take(&mut padding) {
+                f.write_str(" ")?;
+            }
+            write!(f, "{style}{text}{style:#}")?;
         }
-        padding += width.saturating_sub(text.width()) + 2;
+        padding += width.saturating_sub(text_width(text)) + 2;
     }
-    line
+    Ok(())
+}
+
+/// Returns the width of escaped `text` in terminal cells.
+fn text_width(text: &str) -> usize {
+    if text.is_ascii() {
+        text.len()
+    } else {
+        text.width()
+    }
 }
 
 #[cfg(test)]
