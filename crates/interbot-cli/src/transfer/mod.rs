@@ -4,6 +4,7 @@
 //! per-author namespace, each member has its own value for a key. In a counter, the increments of
 //! all members add up.
 
+mod author;
 mod catch_up;
 mod csv;
 mod export;

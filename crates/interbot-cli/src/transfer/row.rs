@@ -8,6 +8,7 @@ use interbot::{BotId, UnixMillis};
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::author::parse_author;
 use super::number;
 use super::report::Rejection;
 use crate::error::{Result, invalid};
@@ -117,7 +118,7 @@ impl Fields {
 
     /// Other programs use the name `author` for other things, which are ignored.
     fn author(&self) -> Option<BotId> {
-        self.decode("author").ok()?
+        parse_author(self.decode("author").ok()??)
     }
 
     /// Returns `written_at` and `expires_at`.
