@@ -15,6 +15,7 @@ use crate::verbs::Kind;
 
 /// The characters with which a formula can start, in ASCII and in full width.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+const CELL_TYPES: [&str; 3] = ["string", "json", "number"];
 /// The words that a spreadsheet accepts in a number or a time, apart from the months.
 const NUMBER_WORDS: [&str; 6] = ["", "e", "t", "z", "am", "pm"];
 const MONTHS: &str =
@@ -153,9 +154,11 @@ fn read_row(names: &StringRecord, record: &StringRecord) -> Result<ReadRow> {
         return Err(invalid("the row has more cells than the header"));
     }
     let cells = || names.iter().zip(record);
+    // A column such as `Type` may be the owner's, so it counts only if it names one of our types.
     let type_in = |column| {
+        let is_type = |cell| CELL_TYPES.iter().any(|name| is_name(cell, name));
         cells()
-            .find(|(name, _)| is_name(name, column))
+            .find(|&(name, cell)| name == column || (is_name(name, column) && is_type(cell)))
             .map_or("", |it| it.1)
     };
 

@@ -97,9 +97,9 @@ impl Fields {
         let key = self.decode("key")?.ok_or_else(|| missing("key"))?;
         let value = self.get("value")?.ok_or_else(|| missing("value"))?;
         let row = Row {
-            kind: self.decode("kind")?,
+            kind: self.decode_unless_foreign("kind")?,
             author: self.author(),
-            own: self.decode("own")?.unwrap_or(false),
+            own: self.decode_unless_foreign("own")?.unwrap_or(false),
             ..Row::new(key, value.clone())
         };
 
@@ -169,6 +169,16 @@ impl Fields {
         };
         let error = |_| invalid(format_args!("`{name}` cannot be {value:.40}"));
         value.decode().map_err(error)
+    }
+
+    /// An export spells `name` exactly. With another spelling, a value that does not fit shows that
+    /// the field is the owner's, such as `Kind` in a list of teas.
+    fn decode_unless_foreign<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        let is_exact = self.0.iter().any(|(spelling, _)| spelling == name);
+        match self.decode(name) {
+            Err(_) if !is_exact => Ok(None),
+            result => result,
+        }
     }
 }
 
