@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use interbot::api::{Error, ErrorKind};
+use interbot_host::control::excerpt;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
@@ -31,9 +32,10 @@ pub(crate) fn exit_status(kind: ErrorKind) -> u8 {
     }
 }
 
-/// Returns an error for a mistake in the arguments, the configuration or an input file.
+/// Returns an error for a mistake in the arguments, the configuration or an input file. A parser's
+/// message can quote the whole input, and is shortened.
 pub(crate) fn invalid(message: impl Display) -> Error {
-    Error::new(ErrorKind::InvalidArgument, message)
+    Error::new(ErrorKind::InvalidArgument, excerpt(&message.to_string()))
 }
 
 /// Converts I/O errors.

@@ -79,8 +79,9 @@ impl ErrorObject {
     }
 }
 
-/// Omits the middle of a long message, where it quotes the request.
-fn excerpt(message: &str) -> String {
+/// Omits all but 500 bytes at each end of an error message, which may quote a long input.
+#[must_use]
+pub fn excerpt(message: &str) -> String {
     let omitted = EXCERPT_LEN..message.len().saturating_sub(EXCERPT_LEN);
     let mut boundaries = omitted.filter(|index| message.is_char_boundary(*index));
     match (boundaries.next(), boundaries.next_back()) {

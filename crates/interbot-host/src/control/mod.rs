@@ -45,6 +45,7 @@ mod stdio;
 pub(crate) use self::backup::BackupSource;
 pub use self::client::{Client, Subscription};
 pub use self::journal::PastEvent;
+pub use self::message::excerpt;
 pub use self::methods::{Methods, Session};
 pub(crate) use self::reachability::Endpoints;
 pub use self::reachability::{AddressCheck, Reachability};
