@@ -183,6 +183,7 @@ def test_text_of_an_invitation_follows_that_invitation(program, testbed, browser
         line.deliver(index)
     assert "has been used" in browser.text("#invitation")
     assert text not in browser.text("body")
+    check_layouts(browser, "used-invitation")
     assert not browser.errors, browser.errors
 
 

@@ -200,6 +200,7 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     assert not browser.text("#invitation .id")
 
     open_dashboard(browser, ann, "--read-only")
+    check_layouts(browser, "read-only")
     browser.press("#entries", "big")
     assert "This dashboard is read-only" in browser.text("header")
     assert "voting-period\t3d" in browser.text("#rules")
