@@ -107,7 +107,7 @@ fn default_cutoffs_are_not_compared_but_others_are() {
 #[test]
 fn two_owners_who_give_the_same_command_agree_and_only_the_cutoff_now_voids_writes() {
     for change in [removal, restriction] {
-        for (is_now, karma, tea) in [(false, 101, None), (true, 0, Some("hot"))] {
+        for (is_now, karma, tea) in [(false, 101, None), (true, 100, Some("hot"))] {
             Sim::run(1, async |sim| {
                 let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
                 let command = async |owner: &Bot| {
