@@ -4,175 +4,138 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use interbot::sim::{Fault, FaultPoint, Script, ScriptAction, ScriptStep, Sim, strategies};
+use interbot::sim::{Fault, FaultPoint, Script, Sim, strategies};
 use interbot_chat::Config;
 use proptest::prelude::*;
 
 use super::*;
 
-const MAX_LAG: Duration = Duration::from_secs(20);
-/// A bot that goes down within this time of acting may not have told the others yet.
-const REPORT_TIME: Duration = Duration::from_millis(100);
+/// What the bots have done. Each event has the last word of its line, which identifies a note.
+#[derive(Clone, Default)]
+struct Events(Rc<RefCell<Vec<(&'static str, String)>>>);
 
-/// What has become of one command.
-#[derive(Debug)]
-struct Outcome {
-    /// The number of bots that have stored its note.
-    stored: usize,
-    /// The number of bots that went down before they were done with the line.
-    interrupted: usize,
-    sent: usize,
-    /// The deliveries after which the bot stayed up for [`REPORT_TIME`].
-    completed: usize,
-}
+impl Events {
+    fn add(&self, event: &'static str, line: &str) {
+        self.0.borrow_mut().push((event, last_word(line).into()));
+    }
 
-/// Each command ends in a random word, by which its note is recognised.
-fn line() -> impl Strategy<Value = String> {
-    prop_oneof!["!tell bob [a-z]{8}", "!remind [0-9]{1,2} [a-z]{8}", "hello"].no_shrink()
+    fn count(&self, event: &'static str, line: &str) -> usize {
+        let wanted = (event, last_word(line).to_owned());
+        self.0.borrow().iter().filter(|it| **it == wanted).count()
+    }
+
+    /// Takes a second, so that faults also strike in the middle of a delivery.
+    async fn send(self, sim: Sim, bot: Bot, text: String) -> bool {
+        sim.sleep(SECOND).await;
+        self.add("sent", &text);
+        sim.spawn(&bot.clone(), self.finish(bot, text));
+        true
+    }
+
+    /// A step is finished once its bot has stayed up for long enough to tell the others.
+    async fn finish(self, bot: Bot, line: String) {
+        if bot.sleep(SECOND / 10).await.is_ok() {
+            self.add("finished", &line);
+        }
+    }
 }
 
 fn last_word(line: &str) -> &str {
     line.rsplit(' ').next().unwrap_or(line)
 }
 
-/// Bob says hello. Each command has a sender of its own, because a user who floods is ignored.
-fn message(line: &str) -> Message {
-    let is_command = line.starts_with('!');
-    Message::in_channel(
-        "#tea",
-        if is_command { last_word(line) } else { "bob" },
-        line,
-    )
-}
-
-/// Plays `script` on two bots, and lets them deliver the remaining notes. Naive bots do not catch
-/// up when they start.
-async fn play(sim: &Sim, script: &Script<String>, is_naive: bool) -> Vec<Outcome> {
-    sim.community(["ann", "cat"]).await;
-    let sent = Rc::new(RefCell::new(Vec::new()));
-    let completed = Rc::new(RefCell::new(Vec::new()));
+/// Plays `script`, and checks that no note is lost and, unless `may_repeat`, that none is repeated.
+/// A naive bot does not wait for the others when it starts.
+async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bool) {
+    sim.community(["ann", "cat", "dan"]).await;
+    let events = Events::default();
     let plugins = Rc::new(RefCell::new(BTreeMap::new()));
 
-    let shared = (
-        sim.clone(),
-        sent.clone(),
-        completed.clone(),
-        plugins.clone(),
-    );
+    let shared = (sim.clone(), events.clone(), plugins.clone());
     sim.on_start(move |bot| {
-        let (sim, sent, completed, plugins) = shared.clone();
-        let (chat, events) = Chat::open(&bot, Config::new("irc", "teabot")).expect("it is valid");
+        let (sim, events, plugins) = shared.clone();
+        let (chat, mut output) = Chat::open(&bot, Config::new("irc", "teabot")).expect("valid");
+        sim.spawn(&bot, async move { while output.next().await.is_some() {} });
+
         let sender = bot.clone();
-        let notes = Rc::new(Notes::new(&bot, &chat, move |_channel, text: String| {
-            sent.borrow_mut().push(text.clone());
-            let completed = completed.clone();
-            let report = sender.sleep(REPORT_TIME);
-            sim.spawn(&sender, async move {
-                if report.await.is_ok() {
-                    completed.borrow_mut().push(text);
-                }
-            });
-            async { true }
-        }));
-        plugins.borrow_mut().insert(bot.id(), notes.clone());
-        shared.0.spawn(&bot, async move {
-            let mut events = events;
-            while events.next().await.is_some() {}
-        });
-        async move {
-            match is_naive {
-                true => notes.keep_delivering().await,
-                false => notes.run().await,
-            }
+        let send = move |_channel, text| events.clone().send(sim.clone(), sender.clone(), text);
+        let mut notes = Notes::new(&bot, &chat, send);
+        if is_naive {
+            notes.patience = Duration::ZERO;
         }
+        let notes = Rc::new(notes);
+        plugins.borrow_mut().insert(bot.id(), notes.clone());
+        async move { notes.run().await }
     });
 
+    let shared = events.clone();
     let hear = move |bot: Bot, line: String| {
         let notes = plugins.borrow()[&bot.id()].clone();
+        let events = shared.clone();
+        events.add("heard", &line);
         async move {
-            let has_stored = notes.on_message(message(&line)).await?;
-            bot.sleep(REPORT_TIME).await?;
+            // A user who floods is ignored, so each command has a sender of its own.
+            let message = Message::in_channel("#tea", last_word(&line), &line);
+            let has_stored = notes.on_message(message).await?;
+            events.finish(bot, line).await;
             Ok::<_, Error>(has_stored)
         }
     };
-    let lines = sim.play_in_channel(script, MAX_LAG, hear.clone()).await;
+    let played = sim.play_in_channel(script, 20 * SECOND, hear.clone()).await;
 
-    // All reminders become due, and then Bob returns.
-    sim.sleep(Duration::from_secs(120)).await;
-    assert_eq!(hear(sim.bot("ann"), "hello".into()).await, Ok(false));
+    // All reminders become due, and then Bob speaks once more.
+    sim.sleep(120 * SECOND).await;
+    assert_eq!(hear(sim.bot("ann"), "I am bob".into()).await, Ok(false));
 
-    let commands = lines.iter().filter(|runs| runs[0].operation != "hello");
-    let outcomes = commands.map(|runs| {
-        let word = last_word(&runs[0].operation);
-        let count = |texts: &[String]| texts.iter().filter(|it| last_word(it) == word).count();
-        Outcome {
-            stored: runs.iter().filter(|it| it.result == Some(Ok(true))).count(),
-            interrupted: runs.iter().filter(|it| !it.is_confirmed()).count(),
-            sent: count(&sent.borrow()),
-            completed: count(&completed.borrow()),
-        }
-    });
-    outcomes.collect()
-}
+    for runs in played.iter().filter(|it| it[0].operation.starts_with('!')) {
+        let line = &runs[0].operation;
+        let [heard, sent, finished] =
+            ["heard", "sent", "finished"].map(|it| events.count(it, line));
+        let is_stored = runs.iter().any(|run| run.result == Some(Ok(true)));
+        assert!(sent > 0 || !is_stored, "lost: {line}");
 
-async fn check_exactly_once(sim: &Sim, script: &Script<String>, is_naive: bool) {
-    for note in play(sim, script, is_naive).await {
-        assert!(note.stored + note.interrupted > 0, "ignored: {note:?}");
-        assert!(note.stored == 0 || note.sent > 0, "lost: {note:?}");
-        // A bot that goes down in the middle of a command may leave a second copy of its note.
-        assert!(note.completed <= 1 + note.interrupted, "repeated: {note:?}");
+        // Each bot that goes down in the middle of storing or sending can cause one repetition.
+        let interrupted = heard + sent - finished;
+        assert!(may_repeat || sent <= 1 + interrupted, "repeated: {line}");
+        assert!(
+            may_repeat || sent + interrupted > 0 || heard == 0,
+            "ignored: {line}"
+        );
     }
 }
 
+fn line() -> impl Strategy<Value = String> {
+    "!tell bob [a-z]{8}|!remind [0-9]{1,2} [a-z]{8}|I am bob".no_shrink()
+}
+
 fn outage() -> impl Strategy<Value = Fault> {
-    prop_oneof![
-        Just(Fault::Stop),
-        Just(Fault::Restart),
-        Just(Fault::Crash(FaultPoint::Now)),
-    ]
+    prop::sample::select(&[Fault::Stop, Fault::Restart, Fault::Crash(FaultPoint::Now)])
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn note_is_delivered_once(script in strategies::script_with_faults(2, line(), outage())) {
-        Sim::try_run(script.seed, async |sim| check_exactly_once(&sim, &script, false).await)?;
+    fn note_is_delivered_once(script in strategies::script_with_faults(3, line(), outage())) {
+        Sim::try_run(script.seed, async |sim| check(sim, &script, false, false).await)?;
     }
 
     #[test]
-    fn note_is_never_lost(script in strategies::script(2, line())) {
-        Sim::try_run(script.seed, async |sim| {
-            for note in play(&sim, &script, false).await {
-                assert!(note.stored == 0 || note.sent > 0, "lost: {note:?}");
-            }
-        })?;
+    fn note_is_never_lost(script in strategies::script(3, line())) {
+        Sim::try_run(script.seed, async |sim| check(sim, &script, true, false).await)?;
     }
 }
 
+/// The script has a bot that starts alone with old data, and one that starts just before a command.
 #[test]
-fn only_a_naive_bot_repeats_a_reminder_when_it_starts_alone() {
-    // Cat is off while Ann delivers the reminder, and then runs for a minute while Ann is off.
-    let steps = [
-        (0, 0, ScriptAction::Run("!remind 60 tea".to_owned())),
-        (30_000, 1, ScriptAction::Fault(Fault::Stop)),
-        (60_000, 0, ScriptAction::Fault(Fault::Stop)),
-        (0, 1, ScriptAction::Fault(Fault::Restart)),
-        (60_000, 0, ScriptAction::Fault(Fault::Restart)),
-    ];
-    let step = |(after_ms, bot, action)| ScriptStep {
-        after_ms,
-        bot,
-        action,
+fn only_a_naive_bot_repeats_a_reminder() {
+    let script: Script<String> = serde_json::from_str(include_str!("restarts.json")).unwrap();
+    let play = |naive| {
+        Sim::try_run(script.seed, async |sim| {
+            check(sim, &script, false, naive).await
+        })
     };
-    let script = Script {
-        seed: 1,
-        steps: steps.map(step).into(),
-    };
-
-    Sim::run(1, async |sim| {
-        check_exactly_once(&sim, &script, false).await
-    });
-    let naive = Sim::try_run(1, async |sim| check_exactly_once(&sim, &script, true).await);
-    assert!(naive.is_err_and(|failure| failure.cause.contains("repeated")));
+    play(false).unwrap();
+    let cause = play(true).unwrap_err().cause;
+    assert!(cause.ends_with("repeated: !remind 60 tea"), "{cause}");
 }

@@ -1,11 +1,8 @@
-"""`!tell NICK TEXT` and `!remind SECONDS TEXT`, with the same data as `examples/notes` in Rust.
+"""`!tell NICK TEXT` and `!remind SECONDS TEXT`, with the promises and the data of `examples/notes`.
 
-Each note is stored once and delivered once. During a partition, or if a bot goes down in the middle
-of either, it can be delivered twice, but it is not lost.
-
-Create `Notes(bot, chat, send)`, and a task for its `run()`. Start a task for `hear(message)` beside
-each `chat.receive(message)`. `await send(channel, text)` must raise an exception unless the line
-has left the bot. `chat.announce` will not do, because a crash loses its queue.
+Connect to the chat server only after `interbot.open` has returned. Start a task for `Notes.run`,
+and one for `Notes.hear` beside each `chat.receive`. `await send(channel, text)` must raise unless
+the line has left the bot. `chat.announce` will not do, because a crash loses its queue.
 """
 
 import asyncio
@@ -16,9 +13,6 @@ from typing import Any
 
 from interbot import Bot, Chat, Log
 from interbot.types import ChatMessage
-
-# Notes for users who never return would otherwise fill the bots' quotas.
-LIFETIME = 90 * 86400
 
 
 async def catch_up(bot: Bot, patience: float = 600) -> None:
@@ -37,25 +31,23 @@ async def take(bot: Bot, log: Log, id: str, act: Callable[[Any], Awaitable[None]
 class Notes:
     def __init__(self, bot: Bot, chat: Chat, send: Callable[[str, str], Awaitable[None]]) -> None:
         self.bot = bot
-        self.send = send
+        self.say = lambda note: send(note["channel"], note["text"])
         self.log = bot.log("notes", scope=chat.config.network.lower())
-        self.is_delivering = False
-        chat.on(r"!tell (\S+) (.+)")(self.tell)
-        chat.on(r"!remind (\d{1,9}) (.+)")(self.remind)
+        self.has_caught_up = False
+        chat.on(r"!(?:tell (\S+)|remind (\d{1,9})) (.+)")(self.store)
 
-    async def tell(self, message: ChatMessage, to: str, text: str) -> str:
-        return await self.store(message, to, f"Note for {to} from {message.nick}: {text}", None)
-
-    async def remind(self, message: ChatMessage, seconds: str, text: str) -> str:
-        text = f"Reminder for {message.nick}: {text}"
-        return await self.store(message, message.nick, text, int(seconds))
-
-    async def store(self, message: ChatMessage, to: str, text: str, delay: int | None) -> str:
+    async def store(self, message: ChatMessage, to: str | None, wait: str | None, text: str) -> str:
         if not message.channel:
             return "Say that in a channel, because all bots can read the notes."
-        due = None if delay is None else int((time.time() + delay) * 1000)
-        note = {"channel": message.channel.lower(), "to": to.lower(), "text": text, "due": due}
-        await self.log.append(note, ttl=(delay or 0) + LIFETIME)
+        nick = message.nick.lower()
+        note = {
+            "channel": message.channel.lower(),
+            "to": (to or nick).lower(),
+            "text": f"Note for {to} from {nick}: {text}" if to else f"Reminder for {nick}: {text}",
+            "due": int((time.time() + int(wait)) * 1000) if wait else None,
+        }
+        # Notes for users who never return would otherwise fill the bots' quotas.
+        await self.log.append(note, ttl=int(wait or 0) + 90 * 86400)
         return "Noted."
 
     async def hear(self, message: ChatMessage) -> None:
@@ -64,13 +56,13 @@ class Notes:
 
     async def run(self) -> None:
         await catch_up(self.bot)
-        self.is_delivering = True
+        self.has_caught_up = True
         while True:
             await self.deliver(lambda note: note["due"] and note["due"] <= time.time() * 1000)
             await asyncio.sleep(1)
 
     async def deliver(self, is_due: Callable[[Any], object]) -> None:
-        if not self.is_delivering:
+        if not self.has_caught_up:
             return
         async for record in self.log.scan():
             # Neither a failed send nor a value of another shape may hold up the other notes.
@@ -79,6 +71,3 @@ class Notes:
                     await take(self.bot, self.log, record.id, self.say)
             except Exception:
                 logging.exception("cannot deliver the note %s", record.id)
-
-    async def say(self, note: Any) -> None:
-        await self.send(note["channel"], note["text"])

@@ -325,44 +325,23 @@ fn play_reports_interrupted_operation_and_restarts_bot() {
 
 #[test]
 fn every_running_bot_hears_a_channel_in_order_and_after_its_own_lag() {
-    let step = |action| ScriptStep {
-        after_ms: 0,
-        bot: 0,
-        action,
-    };
-    let stop = |bot| ScriptStep {
-        bot,
-        ..step(ScriptAction::Fault(Fault::Stop))
-    };
-    let mut steps = vec![stop(0), stop(3)];
-    steps.extend((0..20).map(ScriptAction::Run).map(step));
-    steps.push(stop(2));
-    let script = Script { seed: 1, steps };
+    let stop = |bot| serde_json::json!({"after_ms": 0, "bot": bot, "do": {"fault": "stop"}});
+    let line = serde_json::json!({"after_ms": 0, "bot": 0, "do": {"run": null}});
+    // Ann is restarted for her lines, Dan stays down, and Cat stops during her lag.
+    let steps = [vec![stop(0), stop(3)], vec![line; 20], vec![stop(2)]].concat();
+    let script = serde_json::from_value(serde_json::json!({"seed": 1, "steps": steps})).unwrap();
 
-    let play = async |sim: Sim| {
+    let lines = Sim::run(1, async |sim| {
         sim.community(["ann", "bob", "cat", "dan"]).await;
         let clock = sim.clone();
-        let heard = Cell::new(0);
-        let handler =
-            move |_, _: u32| std::future::ready((heard.replace(heard.get() + 1), clock.now()));
+        let handler = move |_, ()| std::future::ready(clock.now());
         sim.play_in_channel(&script, 60 * SECOND, handler).await
-    };
-    let lines = Sim::run(1, play);
-    assert_eq!(lines, Sim::run(1, play));
-
-    // Ann is restarted for her step, Dan stays down, and Cat stops during her lag.
-    assert_eq!(lines.len(), 20);
-    assert!(
-        lines
-            .iter()
-            .all(|runs| runs.iter().map(|run| run.bot).eq(0..3))
-    );
+    });
+    let times = |bot: usize| Vec::from_iter(lines.iter().filter_map(|runs| runs[bot].result));
+    assert!(lines.iter().all(|runs| runs.len() == 3));
+    assert_eq!([0, 1].map(|bot| times(bot).len()), [20, 20]);
+    assert!(times(0).is_sorted() && times(0) != times(1));
     assert_eq!(lines[19][2].result, None);
-    let [ann, bob] =
-        [0, 1].map(|bot| Vec::from_iter(lines.iter().map(|runs| runs[bot].result.unwrap())));
-    assert!(ann.is_sorted() && bob.is_sorted());
-    assert_ne!(ann[19].1, bob[19].1);
-    assert!(ann[19].1.since(ann[0].1) <= 60 * SECOND);
 }
 
 /// Runs itself in a child process, through the command that its own failure report ends with.

@@ -79,8 +79,8 @@ impl Sim {
     }
 }
 
-/// Draws a lag of up to `max_lag`, or up to a half, a quarter and so on to 1/128 of it. Uniform lags
-/// of some seconds would hardly ever make two bots act within one round trip.
+/// Draws a lag of up to `max_lag`, or up to a half, a quarter and so on to 1/128 of it. Uniform
+/// lags of some seconds would hardly ever make two bots act within one round trip.
 fn draw_lag(random: &mut Random, max_lag: Duration) -> Duration {
     let bound = max_lag.as_millis() >> random.below(8);
     Duration::from_millis(random.below(u64::try_from(bound).unwrap_or(u64::MAX)))

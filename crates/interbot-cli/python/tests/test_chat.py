@@ -8,6 +8,7 @@ import signal
 import unittest
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, call
 
 from support import DEADLINE, BotTest, first, temporary_directory, until
 
@@ -80,19 +81,12 @@ class TwoBots(BotTest):
         self.assertEqual(await self.ask("!karma"), "Top of 1: oolong (3).")
 
     async def test_notes_plugin_delivers_each_note_once_although_a_send_fails(self) -> None:
-        sent: list[str] = []
-        failures = [ConnectionError()]
-
-        async def send(channel: str, text: str) -> None:
-            if failures:
-                raise failures.pop()
-            sent.append(f"{channel} {text}")
-
         async def all_are_delivered() -> bool:
             for plugin in plugins:
                 await plugin.hear(ChatMessage(channel="#TEA", nick="BOB", text="hello"))
             return not any([await plugin.log.len() for plugin in plugins])
 
+        send = AsyncMock(side_effect=[ConnectionError(), None, None, None])
         plugins = [NOTES["Notes"](*it, send) for it in zip(self.bots, self.chats, strict=True)]
         for plugin in plugins:
             self.addCleanup(asyncio.create_task(plugin.run()).cancel)
@@ -100,34 +94,21 @@ class TwoBots(BotTest):
             for line in ["!tell Bob milk", "!tell Bob milk", "!remind 1 tea"]:
                 self.assertEqual(await self.ask(line), "Noted.")
             await until(all_are_delivered)
-        told = ["#tea Note for Bob from eve: milk"] * 2
-        self.assertCountEqual(sent, [*told, "#tea Reminder for eve: tea"])
+        texts = ["Note for Bob from eve: milk"] * 2 + ["Reminder for eve: tea"]
+        self.assertCountEqual(send.await_args_list[1:], [call("#tea", text) for text in texts])
 
-    async def test_bot_that_starts_alone_does_not_take_a_record_again(self) -> None:
+    async def test_notes_plugin_holds_back_its_old_notes_if_it_starts_alone(self) -> None:
         self.assertIn(TAKE_ONCE, (PLUGINS / "notes.py").read_text())
-        taken: list[str] = []
+        note = {"channel": "#tea", "to": "eve", "text": "tea", "due": 1}
+        await self.bots[1].log("notes", scope="test").append(note)
+        await asyncio.gather(*(bot.close() for bot in self.bots))
 
-        async def act(value: str) -> None:
-            taken.append(value)
-
-        async def start_and_take(bot: interbot.Bot) -> None:
-            await NOTES["catch_up"](bot)
-            await NOTES["take"](bot, bot.log("notes"), id, act)
-
-        ann, bob = self.bots
-        id = await ann.log("notes").append("tea")
-        await until(bob.log("notes").len)
-        address = (await bob.status()).addresses[0]
-        await bob.close()
-        await NOTES["take"](ann, ann.log("notes"), id, act)
-        await ann.close()
-
-        bob = await self.open("bob", listen=address)
-        taking = asyncio.create_task(start_and_take(bob))
-        await asyncio.wait([taking], timeout=3)
-        await self.open("ann")
-        await asyncio.wait_for(taking, DEADLINE)
-        self.assertEqual(taken, ["tea"])
+        bob = await self.open("bob")
+        send = AsyncMock()
+        plugin = NOTES["Notes"](bob, await bob.chat("test", "mugbot"), send)
+        with self.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(plugin.run(), 3)
+        send.assert_not_awaited()
 
     async def test_rate_limit_recipe_allows_five_of_twenty_concurrent_requests(self) -> None:
         recipe: dict[str, Any] = {"Bot": interbot.Bot}

@@ -45,11 +45,10 @@ fn removed_embedded_bot_gets_advice_that_brings_it_back() {
     let join = || {
         let builder = Builder::new(bob.path("bot")).name("bob");
         let builder = builder.create_or_join(Some(ann.run("invite")));
-        let embedded = builder.start_blocking().unwrap();
-        bob.run("ready --timeout 90s");
-        embedded
+        builder.start_blocking().unwrap()
     };
     let embedded = join();
+    bob.run("ready --timeout 90s");
     ann.run("propose remove bob");
     wait_until(|| bob.json("status")["is_member"] == false);
 
@@ -59,7 +58,8 @@ fn removed_embedded_bot_gets_advice_that_brings_it_back() {
 
     embedded.stop().wait().unwrap();
     let _embedded = join();
-    assert_eq!(bob.json("status")["is_member"], true);
+    wait_until(|| ann.try_run("vote 3 yes").is_some());
+    bob.run("ready --timeout 90s");
 }
 
 #[test]
