@@ -49,10 +49,10 @@ fn restriction(member: &Bot, cutoff_at: Option<UnixMillis>) -> ProposedChange {
     ProposedChange::set_role(member, MemberRole::Reader, cutoff_at)
 }
 
-/// Returns the cutoff `now`, as a client does a moment before its request arrives.
+/// Returns the cutoff `now`, as a client does before its owner confirms the command.
 async fn cutoff_now(sim: &Sim, bot: &Bot) -> Option<UnixMillis> {
     let now = bot.now().await.expect("the bot runs").wall;
-    sim.sleep(SECOND / 10).await;
+    sim.sleep(30 * SECOND).await;
     Some(now)
 }
 

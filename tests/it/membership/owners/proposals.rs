@@ -81,7 +81,7 @@ fn default_cutoffs_are_not_compared_but_others_are() {
             kind(bob.propose(removal(&dan, None), "").await),
             ErrorKind::InvalidState
         );
-        let earlier = UnixMillis(cleo.now().await.unwrap().wall.0 - 60_000);
+        let earlier = UnixMillis(cleo.now().await.unwrap().wall.0 - 180_000);
         assert_eq!(
             propose(&sim, &cleo, removal(&dan, Some(earlier)))
                 .await
@@ -131,6 +131,16 @@ fn two_owners_who_give_the_same_command_agree_and_only_the_cutoff_now_voids_writ
             });
         }
     }
+}
+
+#[test]
+fn plain_demotion_is_no_vote_for_the_cutoff_now() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        propose(&sim, &ann, restriction(&cleo, cutoff_now(&sim, &ann).await)).await;
+        let receipt = propose(&sim, &bob, restriction(&cleo, None)).await;
+        assert_eq!(receipt.proposal, Some(2));
+    });
 }
 
 #[test]
