@@ -1,7 +1,12 @@
 //! `!tell NICK TEXT` and `!remind SECONDS TEXT`, for several bots in the same channels.
 //!
-//! Each note is stored once and delivered once. During a partition, or if a bot goes down in the
-//! middle of either, it can be delivered twice, but it is not lost.
+//! Each note is stored once and delivered once. It can be delivered twice, but is not lost, during
+//! a partition, if a bot goes down or is suspended in the middle of either step, or if a bot
+//! returns with old data while the one that delivered stays off for longer than the patience: ten
+//! minutes after a start, and 30 seconds after a suspension.
+//!
+//! While any member is off, a bot delivers nothing in its first ten minutes, and waits 30 seconds
+//! before each later delivery. A delivered note stays in every member's history for 30 days.
 //!
 //! The bot's program opens a `Chat` and sends the lines of its events. It spawns [`Notes::run`] at
 //! the start, and [`Notes::on_message`] for every message, as `cargo test --test notes` does.
@@ -13,6 +18,10 @@ use interbot::prelude::*;
 use interbot_chat::{Chat, Message};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// How long a bot waits for absent members after its start, before it delivers without them.
+const START_PATIENCE: Duration = Duration::from_secs(600);
+/// How long it waits for them before each delivery.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// Notes for users who never return would otherwise fill the bots' quotas.
 const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
@@ -30,8 +39,7 @@ pub struct Notes<S> {
     chat: Chat,
     log: Log<Note>,
     send: S,
-    /// How long a bot that has started waits for absent members, before it delivers without them.
-    patience: Duration,
+    start_patience: Duration,
     has_caught_up: AtomicBool,
 }
 
@@ -45,22 +53,15 @@ impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
             chat: chat.clone(),
             log: bot.log("notes").scope(&network),
             send,
-            patience: 600 * SECOND,
+            start_patience: START_PATIENCE,
             has_caught_up: AtomicBool::new(false),
         }
     }
 
     /// Delivers notes until the bot stops.
     pub async fn run(&self) -> Result<(), Error> {
-        // This bot may still have notes that were delivered while it was off. Alone, it is ready
-        // after ten seconds, so wait until all members have confirmed its data.
         self.bot.ready().await?;
-        let deadline = self.bot.now().await?.instant + self.patience;
-        while self.bot.now().await?.instant < deadline
-            && !self.bot.request(api::CompareData::new()).await?.is_empty()
-        {
-            self.bot.sleep(5 * SECOND).await?;
-        }
+        self.catch_up(self.start_patience).await?;
         self.has_caught_up.store(true, Ordering::Relaxed);
 
         loop {
@@ -78,20 +79,26 @@ impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
             return Ok(false);
         };
         let nick = message.nick.to_lowercase();
+        // Store first, because a delivery can wait for long.
+        let has_stored = self.store(message, &channel, &nick).await;
         self.deliver(|note| note.due.is_none() && note.channel == channel && note.to == nick)
             .await?;
+        has_stored
+    }
 
+    async fn store(&self, message: Message, channel: &str, nick: &str) -> Result<bool, Error> {
         let (to, text, delay) = match message.text.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            [_, first, text] if first.is_empty() || text.trim().is_empty() => return Ok(false),
             ["!tell", to, text] => (to, format!("Note for {to} from {nick}: {text}"), None),
             ["!remind", seconds, text] => match seconds.parse::<u32>() {
-                Ok(delay) => (&*nick, format!("Reminder for {nick}: {text}"), Some(delay)),
+                Ok(delay) => (nick, format!("Reminder for {nick}: {text}"), Some(delay)),
                 Err(_) => return Ok(false),
             },
             _ => return Ok(false),
         };
         let now = self.bot.now().await?.wall.0;
         let note = Note {
-            channel,
+            channel: channel.into(),
             to: to.to_lowercase(),
             text,
             due: delay.map(|seconds| now + u64::from(seconds) * 1_000),
@@ -114,8 +121,12 @@ impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
         if !self.has_caught_up.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let records = self.log.scan().collect_valid().await?;
-        for record in records.into_iter().filter(|record| is_due(&record.value)) {
+        let mut records = self.log.scan().collect_valid().await?;
+        records.retain(|record| is_due(&record.value));
+        if !records.is_empty() {
+            self.catch_up(PATIENCE).await?;
+        }
+        for record in records {
             let Some(claim) = self.bot.claim("notes", &record.id, 5 * SECOND).await?.won() else {
                 continue;
             };
@@ -127,6 +138,19 @@ impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
                 self.log.remove(&record.id).await?;
                 claim.done().await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Waits until all members have confirmed this bot's data, which may still have notes that were
+    /// delivered while it was off or suspended. `ready` takes only ten seconds if the bot is alone.
+    async fn catch_up(&self, patience: Duration) -> Result<(), Error> {
+        // Count the attempts, because a deadline could pass during a suspension.
+        for _ in 0..patience.as_secs() {
+            if self.bot.request(api::CompareData::new()).await?.is_empty() {
+                break;
+            }
+            self.bot.sleep(SECOND).await?;
         }
         Ok(())
     }

@@ -61,7 +61,7 @@ async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bo
         let send = move |_channel, text| events.clone().send(sim.clone(), sender.clone(), text);
         let mut notes = Notes::new(&bot, &chat, send);
         if is_naive {
-            notes.patience = Duration::ZERO;
+            notes.start_patience = Duration::ZERO;
         }
         let notes = Rc::new(notes);
         plugins.borrow_mut().insert(bot.id(), notes.clone());
@@ -84,7 +84,7 @@ async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bo
     let played = sim.play_in_channel(script, 20 * SECOND, hear.clone()).await;
 
     // All reminders become due, and then Bob speaks once more.
-    sim.sleep(120 * SECOND).await;
+    sim.sleep(120 * SECOND + PATIENCE).await;
     assert_eq!(hear(sim.bot("ann"), "I am bob".into()).await, Ok(false));
 
     for runs in played.iter().filter(|it| it[0].operation.starts_with('!')) {
@@ -138,4 +138,37 @@ fn only_a_naive_bot_repeats_a_reminder() {
     play(false).unwrap();
     let cause = play(true).unwrap_err().cause;
     assert!(cause.ends_with("repeated: !remind 60 tea"), "{cause}");
+}
+
+fn replay(json: &str) {
+    let script: Script<String> = serde_json::from_str(json).unwrap();
+    Sim::run(script.seed, async |sim| {
+        check(sim, &script, false, false).await
+    });
+}
+
+/// The others deliver the reminder, and forget their claims in a restart. The bot wakes up before
+/// its network does, and has to catch up and to read the note again.
+#[test]
+fn suspended_bot_does_not_repeat_a_reminder() {
+    replay(include_str!("suspension.json"));
+}
+
+/// The bot hears the command just after its start, and gets its first link seven seconds later.
+#[test]
+fn bot_without_a_link_yet_does_not_store_a_note_again() {
+    replay(include_str!("slow_start.json"));
+}
+
+#[test]
+fn command_without_a_recipient_or_a_text_is_ignored() {
+    Sim::run(1, async |sim| {
+        let [bot] = sim.community(["ann"]).await;
+        let (chat, _output) = Chat::open(&bot, Config::new("irc", "teabot")).unwrap();
+        let notes = Notes::new(&bot, &chat, |_, _| async { true });
+        for line in ["!tell bob ", "!tell bob  ", "!tell  bob hi", "!remind 5 "] {
+            let message = Message::in_channel("#tea", "eve", line);
+            assert_eq!(notes.on_message(message).await, Ok(false), "{line:?}");
+        }
+    });
 }

@@ -110,6 +110,20 @@ class TwoBots(BotTest):
             await asyncio.wait_for(plugin.run(), 3)
         send.assert_not_awaited()
 
+    async def test_notes_plugin_holds_back_a_due_note_if_it_has_lost_its_link(self) -> None:
+        """A bot is in this state when its host wakes from a suspension."""
+        await self.bots[0].close()
+        await until(self.bots[1].api.compare_data)
+        send = AsyncMock()
+        plugin = NOTES["Notes"](self.bots[1], self.chats[1], send)
+        plugin.has_caught_up = True
+        await plugin.log.append({"channel": "#tea", "to": "eve", "text": "tea", "due": None})
+        with self.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(
+                plugin.hear(ChatMessage(channel="#tea", nick="eve", text="hi")), 5
+            )
+        send.assert_not_awaited()
+
     async def test_rate_limit_recipe_allows_five_of_twenty_concurrent_requests(self) -> None:
         recipe: dict[str, Any] = {"Bot": interbot.Bot}
         exec(RATE_LIMIT, recipe)
