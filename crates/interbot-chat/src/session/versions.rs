@@ -14,12 +14,14 @@ use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, ERROR_DELAY, HEAD_START, MessageTask, Stage, Task};
 use super::turns::Turn;
 use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
-use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
+use crate::facts::{Confidence, Fact, FactVersion, Key, Revert, fold};
 use crate::message::Message;
 
 /// The head start of each [`Rank`] over the next. Three of these are shorter than the delay of an
 /// error, so that even a bot of the last rank bids before one that cannot execute the command.
 const RANK_INTERVAL: Duration = Duration::from_millis(600);
+/// A reader cannot see a claim end, so it allows this long for the holder's change to arrive.
+const CHANGE_TIME: Duration = Duration::from_millis(300);
 
 /// A bot's place in the order of bidding.
 #[derive(Clone, Copy)]
@@ -74,24 +76,29 @@ impl Prepared {
 impl Chat {
     /// Waits for the bots that may have better versions for `command`. An error means that this bot
     /// cannot execute it, although another may. `task` is `None` if it is for this bot alone.
+    /// `seen` is the factoid of an `undo` as it was when the command arrived.
     pub(super) async fn prepare(
         &self,
         command: Command,
+        mut seen: Option<Fact>,
         message: &Message,
         task: Option<&MessageTask>,
     ) -> Result<Prepared, Error> {
-        let Some(task) = task else {
-            return Ok(Prepared::Command(command));
-        };
         let facts = self.facts(message);
 
-        match &command {
-            Command::History(key) => {
+        match (&command, task) {
+            (Command::History(key), Some(_)) => {
                 let history = facts.history(key).await?;
                 self.wait_for_turn(self.rank(&history)).await?;
             }
-            Command::Undo { key, version } => {
-                let seen = facts.stored(key).await?;
+            (Command::Undo { key, version }, _) => {
+                // The sender knows of the changes that their own earlier commands have made since.
+                if let Some(current) = facts.stored(key).await?
+                    && fold(current.editor.as_ref().unwrap_or(&current.by)) == fold(&message.nick)
+                {
+                    seen = Some(current);
+                }
+
                 facts.undo_target(key, *version).await?;
                 let history = facts.history(key).await?;
                 let rank = match version {
@@ -100,7 +107,9 @@ impl Chat {
                     None if self.wrote_current(&history) => Rank::First,
                     None => Rank::Third,
                 };
-                self.wait_for_turn(rank).await?;
+                if task.is_some() {
+                    self.wait_for_turn(rank).await?;
+                }
 
                 return Ok(Prepared::Undo {
                     key: key.clone(),
@@ -110,7 +119,7 @@ impl Chat {
             }
             // No bot need have the versions of all factoids, so each restores what it can. Only the
             // claim's winner forgets the rest, and answers.
-            Command::Revert(user) => {
+            (Command::Revert(user), Some(task)) => {
                 let revert = Revert::plan(&facts, user, REVERT_PERIOD, &message.nick).await?;
                 let task = task.main_task().clone();
                 self.spawn(self.clone().assist(task, revert.clone()));
@@ -124,20 +133,28 @@ impl Chat {
     }
 
     /// Keeps the `turn` of a command that this bot cannot execute, until another bot has done so or
-    /// none has bid in time. All bots then start the sender's next command together.
-    pub(super) async fn keep_turn_for_others(
-        self,
-        task: Task,
-        turn: Option<Turn>,
-    ) -> Result<(), Error> {
+    /// none has bid in time. All bots then start the next command together.
+    pub(super) async fn keep_turn_for_others(self, task: Task, turn: Turn) -> Result<(), Error> {
+        if self.bot().status().await?.links == 0 {
+            return Ok(());
+        }
+
         let taken = pin!(task.taken(Stage::Run));
         let deadline = pin!(self.yield_for(ERROR_DELAY));
         if let Either::Left(_) = select(taken, deadline).await {
-            // Only a bidder learns when the holder is done. A claim that it wins is passed on.
-            task.claim(Stage::Run, CLAIM_TIMEOUT).await?;
+            if self.is_reader().await? {
+                self.yield_for(CHANGE_TIME).await?;
+            } else {
+                // Only a bidder learns when the holder is done. A claim that it wins is passed on.
+                task.claim(Stage::Run, CLAIM_TIMEOUT).await?;
+            }
         }
         drop(turn);
         Ok(())
+    }
+
+    pub(super) async fn is_reader(&self) -> Result<bool, Error> {
+        Ok(self.bot().status().await?.status == Some(MemberStatus::Reader))
     }
 
     /// Ranks this bot by its `history` of a factoid, of which a channel is shown three versions.
@@ -158,13 +175,12 @@ impl Chat {
     }
 
     async fn wait_for_turn(&self, mut rank: Rank) -> Result<(), Error> {
-        let status = self.bot().status().await?;
-        if status.links == 0 {
+        if self.bot().status().await?.links == 0 {
             return Ok(());
         }
 
         // A reader cannot claim, so a bot that came after it would answer as well.
-        if status.status == Some(MemberStatus::Reader) {
+        if self.is_reader().await? {
             rank = Rank::Last;
         }
         for _ in 0..rank as u8 {

@@ -369,3 +369,64 @@ fn many_long_keys_do_not_push_a_skipped_one_out_of_the_answer() {
         assert_contains(lines.join(" "), "and 20 more. Skipped, as locked: `tea`.");
     });
 }
+
+fn post(bots: &[ChatBot], nick: &str, lines: &[&str]) {
+    for &line in lines {
+        let message = Message::in_channel(CHANNEL, nick, line);
+        for bot in bots {
+            bot.chat.handle_message(message.clone());
+        }
+    }
+}
+
+#[test]
+fn repair_waits_for_pasted_vandalism_but_not_for_long() {
+    for (line, repair, expected) in [
+        ("!learn tea = spam", "!revert eve", ""),
+        ("!learn tea = spam", "!learn tea = good", "good"),
+        ("!undo tea #9", "!learn tea = good", "good"),
+    ] {
+        Sim::run(1, async |sim| {
+            let bots = community(&sim, ["teabot", "mugbot"]).await;
+            sim.with_network(|net| net.set_latency(millis(50)));
+            post(&bots, "eve", &[line; 9]);
+            paste(&sim, &bots, "dan", Role::Trusted, &[repair]).await;
+            assert_eq!(text(&bots[0], "tea").await, expected, "{line}, {repair}");
+        });
+    }
+}
+
+#[test]
+fn queued_undo_reverses_a_later_change_only_if_it_is_the_senders() {
+    for line in ["!what tea", "!learn tea = oops"] {
+        Sim::run(1, async |sim| {
+            let bots = old_and_new_bot(&sim).await;
+            post(&bots, "dan", &["!undo x", "!what x", line, "!undo tea"]);
+            sim.sleep(seconds(1)).await;
+            bots[0].ask("bob", "learn tea = better").await;
+            assert_eq!(text(&bots[0], "tea").await, "better", "{line}");
+        });
+    }
+}
+
+#[test]
+fn reader_answers_soon_after_the_senders_change() {
+    Sim::run(1, async |sim| {
+        let [voter] = community(&sim, ["voter"]).await;
+        let reader = admit(&sim, &voter, "reader", InvitedRole::Reader).await;
+        let bots = [voter, reader];
+        post(&bots, "dan", &["!learn tea = hot", "reader: what tea"]);
+        sim.sleep(seconds(1)).await;
+        assert_eq!(bots[1].texts(), ["tea = hot"]);
+    });
+}
+
+#[test]
+fn failed_undo_delays_nothing_on_a_lone_bot() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot"]).await;
+        post(&bots, "dan", &["!undo tea", "!learn tea = hot"]);
+        sim.sleep(millis(500)).await;
+        assert_eq!(text(&bots[0], "tea").await, "hot");
+    });
+}
