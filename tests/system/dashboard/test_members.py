@@ -143,6 +143,7 @@ def test_banner_names_the_applicants_that_wait(program, testbed, browser):
     for_bob = browser.text("#due code")
     invite(cleo, "friend", role="learner")
     browser.wait_for("#due", "It was invited by newsbot")
+    assert "ask another voter to run it" in browser.text("#due")
     assert "All checks pass" not in browser.text("body")
     check_layouts(browser, "applicants")
 

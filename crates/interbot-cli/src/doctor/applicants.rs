@@ -22,7 +22,10 @@ impl Facts {
         } = request;
         let command = format!("`interbot propose admit {}`", applicant.id);
         let advice = if views::is_voter(&self.status) {
-            format!("if you agree, run {command}")
+            format!(
+                "if you agree, run {command}. If this bot's slots for proposals are used, ask \
+                 another voter to run it"
+            )
         } else if sponsor.id == self.status.bot.id {
             format!("ask a voter to run {command}")
         } else {
