@@ -61,6 +61,35 @@ def test_edit_asks_before_it_undoes_a_newer_change(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_edit_keeps_the_expiry_of_the_value_that_it_replaces(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    ann.run("put facts tea hot")
+    open_dashboard(browser, ann)
+
+    def entry():
+        return ann.json("""rpc get '{"namespace": "facts", "key": "tea"}'""")
+
+    def save_anyway(text):
+        submit(browser, text=text)
+        browser.press("dialog", "Save anyway")
+        until(lambda: not browser.text("dialog[open]"))
+        assert entry()["value"] == text
+        return entry()["expires_at"]
+
+    for options in "", "--ttl 5h":
+        ann.run("put facts tea hot --ttl 1h")
+        open_editor(browser, "tea")
+        ann.run(f"put facts tea iced {options}")
+        expiry = entry()["expires_at"]
+        assert save_anyway("warm") == expiry
+
+    ann.run("put facts tea hot --ttl 4s")
+    open_editor(browser, "tea")
+    until(lambda: entry() is None)
+    assert save_anyway("cold") is None
+    assert not browser.errors, browser.errors
+
+
 def test_lost_reply_does_not_double_an_increment(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     ann.run("increment karma rust 41")
@@ -118,6 +147,12 @@ def test_frozen_bot_leaves_no_dialog_hanging(program, testbed, browser):
     browser.press("dialog", "Show the total")
     browser.wait_for("#dialog-warnings", f"rust is now {total}")
     assert ann.run("get karma rust").strip() == total
+
+    # The owner has seen the total, so a later increment is no repetition.
+    browser.click("#close")
+    open_increment(browser, "rust")
+    submit(browser, amount="3")
+    browser.wait_for("#receipt", f"rust is now {int(total) + 3}")
     assert not browser.errors, browser.errors
 
 
@@ -164,9 +199,10 @@ def test_pages_open_at_their_top_and_a_new_value_is_shown(program, testbed, brow
         browser.click("#add")
         submit(browser, key=key, text=f"hot {key}")
         browser.wait_for("#entries", f"hot {key}")
+        assert browser.value("#prefix") == prefix
+        assert "start with the added one" in browser.text("#read-at")
 
     ann.run("put notes milk fresh --ttl 2h")
-    browser.fill("#prefix", "")
     select_namespace(browser, "notes")
     browser.wait_for("#entries", "fresh")
     assert re.search(r"\d:\d\d", browser.text("#entries [data-title=Expires]"))

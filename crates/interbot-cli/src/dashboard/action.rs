@@ -62,8 +62,7 @@ pub(super) enum Action {
         /// A string or, if `is_json` is `true`, JSON text.
         text: String,
         is_json: bool,
-        expires_at: Option<UnixMillis>,
-        /// `true` if the owner takes the key to have a value.
+        /// `true` if the owner takes the key to have a value. An edit keeps that value's expiry.
         #[serde(default)]
         is_edit: bool,
         /// A value is replaced, or a deletion undone, only if this has the warning about that.
@@ -243,7 +242,6 @@ impl Action {
                 key,
                 text,
                 is_json,
-                expires_at,
                 is_edit,
                 seen,
             } => {
@@ -257,8 +255,9 @@ impl Action {
                 let (key, value) = stored_entry(&namespace, kind, &key, &value)?;
 
                 let request = api::Get::new(&namespace, &key).with_kind(kind);
-                let warning = match client.request(request).await? {
-                    Some(entry) => Some(replacement_warning(&entry)),
+                let present = client.request(request).await?;
+                let warning = match &present {
+                    Some(entry) => Some(replacement_warning(entry)),
                     None => is_edit.then(|| deletion_warning(&key)),
                 };
                 if let Some(warning) = warning.filter(|warning| !seen.contains(warning)) {
@@ -266,9 +265,10 @@ impl Action {
                     return Ok(Outcome::Warnings { warnings });
                 }
 
+                let edited = present.filter(|_| is_edit);
                 let request = api::Put::new(namespace, &key, value)
                     .with_kind(kind)
-                    .with_expires_at(expires_at);
+                    .with_expires_at(edited.and_then(|entry| entry.expires_at));
                 client.request(request).await?;
                 Outcome::Saved { key, message }
             }
@@ -315,7 +315,7 @@ fn replacement_warning(entry: &api::Entry) -> String {
 
 fn deletion_warning(key: &str) -> String {
     escape(&format!(
-        "{key} has been deleted or has expired meanwhile. Saving adds it again."
+        "{key} has been deleted or has expired meanwhile. Saving adds it again, without an expiry."
     ))
 }
 

@@ -102,8 +102,8 @@ export class DataBrowser {
   }
 
   /**
-   * Shows the first page for the form's query. If that lacks the key `wanted`, the prefix is
-   * changed so that it has it.
+   * Shows the first page for the form's query. If that lacks the key `wanted`, shows the keys that
+   * start with it instead, and leaves the form as the owner has filled it in.
    */
   #browse(wanted) {
     const query = { ...selected(), prefix: byId("prefix").value };
@@ -117,8 +117,7 @@ export class DataBrowser {
       if (row >= 0) {
         byId("entries").querySelectorAll("tbody tr")[row].scrollIntoView({ block: "nearest" });
       } else if (wanted) {
-        byId("prefix").value = wanted;
-        this.#browse();
+        this.#showPage({ ...query, prefix: wanted, isAdded: true }, []);
       }
     });
   }
@@ -133,12 +132,15 @@ export class DataBrowser {
   }
 
   #read(query, cursors) {
-    return perform("entries", { type: "browse", ...query, cursor: cursors.at(-1) }, (page) => {
+    const { namespace, kind, prefix, isAdded } = query;
+    const action = { type: "browse", namespace, kind, prefix, cursor: cursors.at(-1) };
+    return perform("entries", action, (page) => {
       const { table: entries, keys, authors, next } = page;
       const time = new Date().toLocaleString();
       const isWhole = cursors.length === 0 && !next;
       const number = isWhole ? "" : ` This is page ${cursors.length + 1}.`;
-      show("read-at", `As of ${time}. Press Show to read the keys again.${number}`);
+      const scope = isAdded ? " Only keys that start with the added one are listed." : "";
+      show("read-at", `As of ${time}.${scope} Press Show to read the keys again.${number}`);
 
       // Both buttons keep their places, so that a further click does not hit the other one.
       byId("pages").hidden = isWhole;
@@ -147,7 +149,6 @@ export class DataBrowser {
       byId("next").disabled = !next;
       byId("next").onclick = () => this.#showPage(query, [...cursors, next]);
 
-      const { namespace, kind } = query;
       const onSelect = (row) => {
         const target = { namespace, kind, key: keys[row] };
         const [title, total] = entries.rows[row].map(({ text }) => text);
@@ -181,9 +182,10 @@ export class DataBrowser {
       table(history.table, { columns: ["Value", "Author", "Written"] }));
   }
 
-  /** Saving keeps the expiry, and asks first if the value is no longer the one that was read. */
+  /** Saving asks first if the value is no longer the one that was read. */
   #edit(target, title, { text, is_json, expires_at, seen: original }) {
-    const expiry = expires_at && `It expires on ${new Date(expires_at).toLocaleString()}.`;
+    const expiry =
+      expires_at && `The value that you opened expires on ${new Date(expires_at).toLocaleString()}.`;
     const fields = [...valueFields(text, is_json ? "json" : "text"), paragraph("muted", expiry)];
     openDialog(`Edit ${title}`, fields, {
       verb: "Save",
@@ -192,7 +194,6 @@ export class DataBrowser {
         ...target,
         text,
         is_json: format === "json",
-        expires_at,
         is_edit: true,
         seen: warnings.length > 0 ? warnings : original,
       }),
@@ -206,11 +207,9 @@ export class DataBrowser {
       openDialog(`Add to ${title}`, [paragraph("muted", total), amountField()], {
         verb: "Add",
         toAction: ({ amount }, seen) => this.#incrementAction(target, amount, seen),
-        onDone: () => {
-          this.#inDoubt.delete(counterId(target));
-          this.reload();
-        },
+        onDone: () => this.reload(),
         onDoubt: (action) => this.#doubt(action),
+        onWarned: (action) => this.#settle(action),
       });
     const remove = () => this.#delete(target, title);
     const actions = buttons(button("Add to it", increment), button("Delete", remove));
@@ -219,7 +218,7 @@ export class DataBrowser {
 
   /** With `seen`, the server adds nothing until the owner has seen the present total. */
   #incrementAction({ namespace, key }, amount, seen) {
-    const isRepeat = this.#inDoubt.has(counterId({ namespace, key }));
+    const isRepeat = seen.length > 0 || this.#inDoubt.has(counterId({ namespace, key }));
     return { type: "increment", namespace, key, amount, seen: isRepeat ? seen : null };
   }
 
@@ -228,6 +227,13 @@ export class DataBrowser {
     if (action.type !== "increment") return;
     this.#inDoubt.add(counterId(action));
     return "Show the total";
+  }
+
+  /** Ends the doubt about a counter, because the warning about `action` has shown its total. */
+  #settle(action) {
+    if (action.type !== "increment") return;
+    this.#inDoubt.delete(counterId(action));
+    this.reload();
   }
 
   #delete(target, title) {
@@ -281,11 +287,11 @@ export class DataBrowser {
           ? this.#incrementAction({ namespace, key }, amount, seen)
           : { type: "put", namespace, kind, key, text, is_json: format === "json", seen },
       onDone: (values, { key }) => {
-        this.#inDoubt.delete(counterId(values));
         this.#added = { ...values, key };
         this.#showAdded();
       },
       onDoubt: (action) => this.#doubt(action),
+      onWarned: (action) => this.#settle(action),
     });
   }
 }

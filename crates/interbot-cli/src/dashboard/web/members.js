@@ -211,8 +211,8 @@ function showCreated(snapshot) {
   if (!id || !snapshot || snapshot.taken_at <= created_at || (listed && !listed.applicant)) {
     show("invitation", paragraph("", prose(message)), element("code", { class: "id" }, invitation));
   } else {
-    const fate = listed ? "has been used" : "has been used or revoked, or has expired";
-    show("invitation", paragraph("muted", `The invitation ${id} ${fate}.`));
+    const text = `The invitation ${id} has been used or revoked, or has expired.`;
+    show("invitation", paragraph("muted", text));
   }
 }
 

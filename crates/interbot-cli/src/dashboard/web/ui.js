@@ -173,10 +173,12 @@ addEventListener("click", (event) => {
  * values of the dialog's fields by their names, and the warnings that the dialog shows. The dialog
  * stays open if the action fails or has new warnings, and otherwise `onDone` gets the values and
  * the outcome. If the action is in doubt, `onDoubt` gets it, and can return another `verb`.
+ * `onWarned` gets an action whose warnings the dialog has shown.
  *
  * Returns a function that tells whether this dialog is still shown.
  */
-export function openDialog(title, content, { verb = "Confirm", toAction, onDone, onDoubt } = {}) {
+export function openDialog(title, content, options = {}) {
+  const { verb = "Confirm", toAction, onDone, onDoubt, onWarned } = options;
   show("receipt");
   show("dialog-title", title);
   show("dialog-error");
@@ -211,6 +213,7 @@ export function openDialog(title, content, { verb = "Confirm", toAction, onDone,
         show("dialog-error");
         warn(warnings);
         byId("dialog-warnings").focus();
+        onWarned?.(action);
       } else {
         showReceipt(`Nothing was changed. ${warnings.join(" ")}`);
       }
