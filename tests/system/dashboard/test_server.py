@@ -10,6 +10,8 @@ from bots import Bot, command_line
 
 from .relay import Relay
 
+ALL_DECISIONS = b'"include_closed":true'
+
 
 def test_ledger_is_read_only_for_a_browser(program, testbed):
     ann = Bot(testbed, "teabot", "create")
@@ -25,14 +27,14 @@ def test_ledger_is_read_only_for_a_browser(program, testbed):
     relay = Relay(testbed, listener, connect)
     web = testbed.spawn(*command_line("relayed", "--json", "web", "--listen", "127.0.0.1:0"))
     url, token = json.loads(web.read_line())["url"].split("#")
-    assert relay.requests.count(b'"proposals"') == 1
+    assert relay.requests.count(ALL_DECISIONS) == 1
 
     # The pause gives a server that polls the bot the opportunity to do so.
     ann.run("rename coffeebot")
     time.sleep(3)
-    assert relay.requests.count(b'"proposals"') == 1
+    assert relay.requests.count(ALL_DECISIONS) == 1
 
     request = Request(url + "snapshot", headers={"authorization": f"Bearer {token}"})
     with urlopen(request) as response:
         assert json.load(response)["title"].startswith("coffeebot")
-    assert relay.requests.count(b'"proposals"') == 2
+    assert relay.requests.count(ALL_DECISIONS) == 2

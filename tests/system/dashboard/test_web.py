@@ -6,6 +6,8 @@ With `--keep`, the test's directory has screenshots. crates/interbot-cli/dashboa
 
 import json
 import os
+import signal
+import time
 from pathlib import Path
 
 from bots import Bot, admit, community, execute, invite, printed_command
@@ -379,6 +381,57 @@ def test_stopped_bot_looks_old_until_the_advised_command_starts_it(program, test
     assert "as of" not in browser.text("header")
     assert "no bot is running" not in browser.text("body")
     assert not browser.errors, browser.errors
+
+
+def test_page_shows_what_preceded_an_unwatched_stop(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    ann.propose("amend voting-period=3d")
+    web = ann.spawn("--json web --listen 127.0.0.1:0")
+    url = json.loads(web.read_line())["url"]
+    admit([ann], "eggbot", role="learner")
+    time.sleep(4)  # Two of the intervals at which the server reads the bot by itself.
+    ann.kill()
+
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("#problem", "no bot is running")
+    assert "eggbot" in browser.text("#members")
+    assert "eggbot" in browser.text("#events")
+    assert "3d" in browser.text("#decisions")
+    assert "may be missing" in browser.text("main")
+    check_layouts(browser, "unwatched")
+    assert not browser.errors, browser.errors
+
+
+def test_unwatched_restart_is_no_problem(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    web = ann.spawn("--json web --listen 127.0.0.1:0")
+    url = json.loads(web.read_line())["url"]
+    time.sleep(1)  # The server has connected, and waits.
+    ann.stop()
+    ann.restart()
+
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("#title", ann.name)
+    assert "Out of date" not in browser.text("#problem")
+    assert not browser.errors, browser.errors
+
+
+def test_page_of_a_frozen_bot_is_never_blank(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    open_dashboard(browser, ann)
+    ann.process.send_signal(signal.SIGSTOP)
+    browser.send("Page.reload")
+    browser.wait_for("#problem", "Loading…")
+    browser.wait_for("#problem", "the bot has not responded")
+
+    # The server knows of the problem now, and does not wait for its timeout of 10 s again.
+    browser.evaluate("document.querySelector('#title').id = 'previous-title'")
+    reloaded_at = time.monotonic()
+    browser.send("Page.reload")
+    browser.wait_for("#title", ann.name)
+    assert time.monotonic() - reloaded_at < 6
+    assert "the bot has not responded" in browser.text("#problem")
+    ann.process.send_signal(signal.SIGCONT)
 
 
 def test_lost_quorum_leads_the_page(program, testbed, browser):

@@ -1,23 +1,29 @@
-//! Takes snapshots when a browser asks for them, also across restarts of the bot.
+//! Keeps a snapshot current, also across restarts of the bot.
 //!
-//! A snapshot reads every decision in the ledger, so none is taken while nobody looks.
+//! Snapshots are also taken while nobody looks, so that the page can show what preceded a crash.
+//! The list of decisions grows with the ledger, so it is read only for a browser.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::api::{Error, ErrorKind};
+use interbot::api::{Error, ErrorKind, Proposal};
 use interbot_host::control::Client;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Action, Outcome, Snapshot};
 use crate::doctor::{Finding, Reachability};
 use crate::error::Result;
 use crate::session::connect;
 
-const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Shorter than `RECOVERY_TIMEOUT`, so that a browser's wait includes an attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// The interval between snapshots while no browser asks. An open page asks more often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a browser waits for the recovery of a bot that is known not to respond.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A bot that is frozen keeps its connections open, so only this timeout reveals it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the 10 s for which a proposal or vote waits for its commit.
@@ -36,7 +42,7 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Takes a first snapshot, and starts a task that refreshes it. Fails if no bot responds.
     pub(super) async fn start(data_dir: &Path) -> Result<Self> {
-        let snapshot = take_snapshot(&connect(data_dir).await?, data_dir, None).await?;
+        let snapshot = take_snapshot(&connect(data_dir).await?, data_dir, None, None).await?;
         let (sender, snapshots) = watch::channel(snapshot);
         let demand = Arc::new(Notify::new());
 
@@ -44,7 +50,13 @@ impl Monitor {
         let task_demand = demand.clone();
         tokio::spawn(async move {
             loop {
+                let started_at = Instant::now();
                 let Err(error) = follow(&dir, &task_demand, &sender).await;
+                // The end of an old connection proves nothing, as the bot may be running again.
+                if error.kind == ErrorKind::Stopped && started_at.elapsed() > RECONNECT_DELAY {
+                    continue;
+                }
+
                 let problem = Finding::failed(format_args!("Out of date: {error}. Reconnecting."))
                     .advise("if the bot has stopped, start it with `interbot run`");
                 sender.send_modify(|snapshot| snapshot.problem = Some(problem));
@@ -64,8 +76,14 @@ impl Monitor {
         let mut updates = self.snapshots.clone();
         updates.mark_unchanged();
         self.demand.notify_one();
-        // This fails only if the task has ended, which it never does.
-        let _ = updates.changed().await;
+
+        // The first failure needs no limit here, because the task publishes its own timeout.
+        let has_problem = updates.borrow().problem.is_some();
+        let patience = match has_problem {
+            true => RECOVERY_TIMEOUT,
+            false => Duration::MAX,
+        };
+        let _ = timeout(patience, updates.changed()).await;
         self.snapshots.borrow()
     }
 
@@ -81,7 +99,7 @@ impl Monitor {
     }
 }
 
-/// Publishes a snapshot on each `demand`, until the connection to the bot fails.
+/// Publishes a snapshot on each `demand` or idle interval, until the connection to the bot fails.
 async fn follow(
     data_dir: &Path,
     demand: &Notify,
@@ -100,9 +118,18 @@ async fn follow(
     };
     let refresh = async {
         loop {
-            demand.notified().await;
+            // The monitor has one receiver, and each waiting browser has another.
+            let is_awaited = sender.receiver_count() > 1;
+            let decisions = (!is_awaited).then(|| sender.borrow().decisions.clone());
             let reachability = latest.borrow().clone();
-            sender.send_replace(take_snapshot(&client, data_dir, reachability.as_ref()).await?);
+            let new = take_snapshot(&client, data_dir, reachability.as_ref(), decisions).await?;
+
+            // A browser that has arrived meanwhile waits on for a snapshot with current decisions.
+            sender.send_if_modified(|snapshot| {
+                *snapshot = new;
+                is_awaited
+            });
+            let _ = timeout(IDLE_INTERVAL, demand.notified()).await;
         }
     };
 
@@ -116,8 +143,9 @@ async fn take_snapshot(
     client: &Client,
     data_dir: &Path,
     reachability: Option<&Reachability>,
+    decisions: Option<Vec<Proposal>>,
 ) -> Result<Snapshot> {
-    let snapshot = Snapshot::take(client, data_dir, reachability);
+    let snapshot = Snapshot::take(client, data_dir, reachability, decisions);
     timeout(SNAPSHOT_TIMEOUT, snapshot).await.map_err(|_| {
         let seconds = SNAPSHOT_TIMEOUT.as_secs();
         let message = format!("the bot has not responded within {seconds} seconds");

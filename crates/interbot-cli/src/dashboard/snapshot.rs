@@ -4,7 +4,7 @@ use std::path::Path;
 
 use interbot::api::{
     self, Event, JoinRequest, Member, MemberStatus, NamespaceInfo, OpenInvitation, Presence,
-    ProposalId,
+    Proposal, ProposalId,
 };
 use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
@@ -20,7 +20,7 @@ const MAX_CLOSED_PROPOSALS: usize = 50;
 /// Everything that the dashboard shows without being asked. All text is safe to display.
 #[derive(Serialize)]
 pub(super) struct Snapshot {
-    /// Everything in the snapshot was read after this time.
+    /// Everything in the snapshot but `decisions` was read after this time.
     taken_at: UnixMillis,
     /// The bot's name and short id.
     title: String,
@@ -47,6 +47,9 @@ pub(super) struct Snapshot {
     proposals: Table,
     /// The details of each row of `proposals`.
     proposal_details: Vec<ProposalDetails>,
+    /// The closed proposals among `proposals`, oldest first.
+    #[serde(skip)]
+    pub(super) decisions: Vec<Proposal>,
     /// The bot's proposals, votes and withdrawals that wait to be committed.
     pending: Vec<String>,
     /// The reason why the bot cannot invite a new member, or `None` if it can.
@@ -104,14 +107,15 @@ impl Snapshot {
     ///
     /// `reachability` is the result of the bot's latest attempt to dial its own addresses, which
     /// can take a minute and so runs separately. While it is `None`, the checks that need it are
-    /// left out.
+    /// left out. If the `decisions` of an earlier snapshot are given, they are not read again.
     pub(super) async fn take(
         client: &Client,
         data_dir: &Path,
         reachability: Option<&Reachability>,
+        decisions: Option<Vec<Proposal>>,
     ) -> Result<Self> {
         let taken_at = now();
-        let facts = Facts::gather(client).await?;
+        let facts = Facts::gather(client, decisions).await?;
         let namespaces = client.request(api::ListNamespaces::new()).await?;
         // This fails on a bot without a ledger.
         let rules = client.request(api::GetRules::new()).await.ok();
@@ -162,6 +166,7 @@ impl Snapshot {
             peers: views::peers(&facts.peers),
             proposals: views::proposals(&proposals),
             proposal_details: details.collect(),
+            decisions: proposals[open..].iter().rev().cloned().collect(),
             pending: pending.map(|summary| escape(summary)).collect(),
             invitation_obstacle: invitation_obstacle(status, health),
             can_invite_back: status.is_member && health.is_some(),

@@ -50,14 +50,18 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(crate) async fn gather(client: &Client) -> Result<Self> {
+    /// Reading the closed proposals takes time in proportion to the ledger. If `closed` is given,
+    /// it takes their place.
+    pub(crate) async fn gather(client: &Client, closed: Option<Vec<Proposal>>) -> Result<Self> {
         // These four fail on a bot without a ledger. They are in the order in which an application
         // proceeds, so that one that moves on meanwhile is not missed.
         let invitations = client.request(api::ListInvitations::new()).await;
         let requests = client.request(api::ListJoinRequests::new()).await;
         let health = client.request(api::GetHealth::new()).await;
-        let all = api::ListProposals::new().with_include_closed(true);
-        let proposals = client.request(all).await;
+        let list = api::ListProposals::new().with_include_closed(closed.is_none());
+        let mut proposals = client.request(list).await.unwrap_or_default();
+        proposals.extend(closed.into_iter().flatten());
+        proposals.sort_by_key(|proposal| proposal.number);
 
         let mut members = client.request(api::ListMembers::new()).await?;
         members.sort_by(|one, other| one.name.cmp(&other.name));
@@ -66,7 +70,7 @@ impl Facts {
             members,
             peers: client.request(api::ListPeers::new()).await?,
             health: health.ok(),
-            proposals: proposals.unwrap_or_default(),
+            proposals,
             invitations: invitations.unwrap_or_default(),
             requests: requests.unwrap_or_default(),
             events: client.call("recent_events", json!({})).await?,

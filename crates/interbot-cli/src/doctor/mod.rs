@@ -110,7 +110,7 @@ pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
         Ok(client) => {
             output.note("Checking. An address that does not respond can take half a minute.");
             let reachability = Reachability::check(&client).await?;
-            let facts = Facts::gather(&client).await?;
+            let facts = Facts::gather(&client, None).await?;
             diagnose(data_dir, &facts, Some(&reachability))
         }
         Err(error) => {
