@@ -139,7 +139,7 @@ fn pending_proposals_occupy_slots_even_after_a_crash() {
 #[test]
 fn default_cutoff_supports_another_proposal_only_with_a_plausible_cutoff() {
     let latest = wall_after(10 * MINUTE).0;
-    let earliest = START.0 - (PERIOD + 10 * MINUTE).as_millis() as u64;
+    let earliest = START.0 - PERIOD.as_millis() as u64;
     for (cutoff, votes) in [
         (earliest - 1, 1),
         (earliest, 2),
