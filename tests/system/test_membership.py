@@ -243,7 +243,7 @@ def test_restored_backup_causes_no_evidence(testbed):
     owner.kill()
     restore(owner)
     owner = owner.restart()
-    owner.run("propose remove b2 --cutoff none --reason second")
+    owner.run("propose remove b2 --cutoff now --reason second")
     second = others[0].expect("proposed", proposal={"reason": "second"})["proposal"]["number"]
     vote([others[0], others[2]], second)
     others[0].expect_outcome(second)
