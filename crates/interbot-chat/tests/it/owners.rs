@@ -23,9 +23,10 @@ fn owners_are_asked_to_vote_and_the_confirmation_repeats_the_subject() {
             teabot.ask("ann", "proposals").await,
             "No proposals are open."
         );
-        teabot.command("remove potbot cutoff=none too loud").await;
+        teabot.command("remove potbot cutoff=now too loud").await;
         let summary = teabot.bot.proposal(1).await.unwrap().summary;
         assert_contains(&summary, "potbot");
+        assert_contains(&summary, "keeping the data that it writes until");
         let notice = mugbot.notices().join(" ");
         for expected in [
             &format!("Proposal 1: {summary}."),
