@@ -19,7 +19,7 @@ comparisons:
   services   writes, calls and claims, against NATS
   memory     both without delay and without the database, which shows its share
   store      bulk write, cold sync and online replica, against iroh-docs
-  restart    time and memory of a restart with a large store; needs 3 GB of disk space";
+  restart    time and memory of a restart, against iroh-docs; needs 3 GB of disk space";
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -31,6 +31,8 @@ fn main() -> Result<ExitCode> {
         ["store"] => store::compare()?,
         ["restart"] => restart::measure_all()?,
         [restart::CHILD_ARGUMENT, dir] => restart::child(dir)?,
+        #[cfg(feature = "iroh-docs")]
+        [restart::iroh::CHILD_ARGUMENT, dir] => restart::iroh::child(dir)?,
         _ => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));

@@ -2,6 +2,9 @@
 //!
 //! Each restart runs in a new process, so that its memory can be read from `/proc`.
 
+#[cfg(feature = "iroh-docs")]
+pub(crate) mod iroh;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -39,20 +42,18 @@ const REWRITTEN: Workload = Workload {
     versions: 65,
     ..WRITTEN_ONCE
 };
-const LARGE: [Workload; 2] = [
-    Workload {
-        name: "100000x100",
-        entries: 100_000,
-        value_len: 100,
-        versions: 1,
-    },
-    Workload {
-        name: "15400x65000",
-        entries: 15_400,
-        value_len: 65_000,
-        versions: 1,
-    },
-];
+const MANY_VALUES: Workload = Workload {
+    name: "100000x100",
+    entries: 100_000,
+    value_len: 100,
+    versions: 1,
+};
+const LARGE_VALUES: Workload = Workload {
+    name: "15400x65000",
+    entries: 15_400,
+    value_len: 65_000,
+    versions: 1,
+};
 
 impl Workload {
     fn entry(&self, index: usize, version: u8) -> (String, String) {
@@ -108,8 +109,7 @@ async fn populate(dir: &Path, workload: &Workload) -> Result<f64> {
     Ok(slowest)
 }
 
-/// Starts the bot in `dir` and reads one value. Prints the elapsed and CPU time in seconds, and the
-/// peak and current resident memory in megabytes.
+/// Starts the bot in `dir` and reads one value, and prints what that has cost.
 pub(crate) fn child(dir: &str) -> Result {
     block_on(async {
         let started = Instant::now();
@@ -118,19 +118,26 @@ pub(crate) fn child(dir: &str) -> Result {
             .get(&key(0))
             .await?
             .ok_or("the value is missing")?;
-        let elapsed = started.elapsed().as_secs_f64();
-        let cpu = cpu_seconds();
-        let megabytes = |field| process_statistic("status", field).map(|kib| kib * 1024.0 / 1e6);
-        let (peak, current) = (megabytes("VmHWM:")?, megabytes("VmRSS:")?);
-        println!("{elapsed} {cpu} {peak} {current}");
+        print_costs(started)?;
         Ok(bot.stop().await?)
     })
 }
 
-/// Runs [`child`] in a new process, and returns the numbers that it prints.
-fn restart(dir: &Path) -> Result<[f64; 4]> {
+/// Prints the elapsed and CPU time in seconds, and the peak and current resident memory in
+/// megabytes.
+fn print_costs(started: Instant) -> Result {
+    let elapsed = started.elapsed().as_secs_f64();
+    let cpu = cpu_seconds();
+    let megabytes = |field| process_statistic("status", field).map(|kib| kib * 1024.0 / 1e6);
+    let (peak, current) = (megabytes("VmHWM:")?, megabytes("VmRSS:")?);
+    println!("{elapsed} {cpu} {peak} {current}");
+    Ok(())
+}
+
+/// Runs the child that `argument` selects in a new process, and returns the numbers that it prints.
+fn restart(argument: &str, dir: &Path) -> Result<[f64; 4]> {
     let output = Command::new(std::env::current_exe()?)
-        .arg(CHILD_ARGUMENT)
+        .arg(argument)
         .arg(dir)
         .output()?;
     let numbers = str::from_utf8(&output.stdout)?
@@ -147,8 +154,14 @@ fn restart(dir: &Path) -> Result<[f64; 4]> {
 fn measure(workload: &Workload) -> Result<(f64, f64)> {
     let dir = tempfile::tempdir()?;
     let slowest_write = block_on(populate(dir.path(), workload))?;
+    print_figure(&format!("{}_slowest_write_s", workload.name), slowest_write);
+    measure_restarts(workload.name, CHILD_ARGUMENT, dir.path())
+}
+
+/// Prints the figures of the restart with the median time, and returns its time and memory.
+fn measure_restarts(name: &str, argument: &str, dir: &Path) -> Result<(f64, f64)> {
     let mut restarts = (0..RESTARTS)
-        .map(|_| restart(dir.path()))
+        .map(|_| restart(argument, dir))
         .collect::<Result<Vec<_>>>()?;
     restarts.sort_by(|a, b| a[0].total_cmp(&b[0]));
     let [elapsed, cpu, peak, current] = restarts[RESTARTS / 2];
@@ -157,21 +170,29 @@ fn measure(workload: &Workload) -> Result<(f64, f64)> {
         ("cpu_s", cpu),
         ("memory_mb", current),
         ("peak_memory_mb", peak),
-        ("slowest_write_s", slowest_write),
     ] {
-        print_figure(&format!("{}_{metric}", workload.name), value);
+        print_figure(&format!("{name}_{metric}"), value);
     }
     Ok((elapsed, current))
 }
 
-/// Compares the restart of a store whose keys have a long history with that of one without.
+/// Compares the restart of a store whose keys have a long history with that of one without, and
+/// that of a large store with iroh-docs.
 pub(crate) fn measure_all() -> Result {
     let (time_once, memory_once) = measure(&WRITTEN_ONCE)?;
     let (time, memory) = measure(&REWRITTEN)?;
     print_ratio("restart_time_rewritten_vs_once", time / time_once);
     print_ratio("restart_memory_rewritten_vs_once", memory / memory_once);
-    for workload in &LARGE {
-        measure(workload)?;
+
+    measure(&LARGE_VALUES)?;
+
+    #[cfg_attr(not(feature = "iroh-docs"), expect(unused_variables))]
+    let (time, memory) = measure(&MANY_VALUES)?;
+    #[cfg(feature = "iroh-docs")]
+    {
+        let (iroh_time, iroh_memory) = iroh::measure()?;
+        print_ratio("restart_time_vs_iroh_docs", time / iroh_time);
+        print_ratio("restart_memory_vs_iroh_docs", memory / iroh_memory);
     }
     Ok(())
 }

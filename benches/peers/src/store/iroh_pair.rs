@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use futures_util::{TryStreamExt, stream};
 use iroh::endpoint::presets;
@@ -27,16 +28,14 @@ const CONCURRENT_WRITES: usize = 256;
 /// Number of concurrent downloads of the values that a sync has left out.
 const CONCURRENT_DOWNLOADS: usize = 64;
 
-struct IrohNode {
+pub(crate) struct IrohNode {
     router: Router,
     blobs: FsStore,
     docs: Docs,
-    _dir: TempDir,
 }
 
 impl IrohNode {
-    async fn start() -> Result<Self> {
-        let dir = TempDir::new()?;
+    pub(crate) async fn start(dir: &Path) -> Result<Self> {
         let builder = Endpoint::builder(presets::Minimal)
             .relay_mode(RelayMode::Disabled)
             .clear_address_lookup()
@@ -45,9 +44,9 @@ impl IrohNode {
             .bind_addr(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?
             .bind()
             .await?;
-        let blobs = FsStore::load(dir.path().join("blobs")).await?;
+        let blobs = FsStore::load(dir.join("blobs")).await?;
         let gossip = Gossip::builder().spawn(endpoint.clone());
-        let docs = Docs::persistent(dir.path().into())
+        let docs = Docs::persistent(dir.into())
             .spawn(endpoint.clone(), (*blobs).clone(), gossip.clone())
             .await?;
         let router = Router::builder(endpoint)
@@ -59,15 +58,17 @@ impl IrohNode {
             router,
             blobs,
             docs,
-            _dir: dir,
         })
     }
 
-    /// Creates a document that contains `workload`.
-    async fn write(&self, workload: Workload) -> Result<Doc> {
+    /// Creates a document that contains `entries`.
+    pub(crate) async fn write(
+        &self,
+        entries: impl Iterator<Item = (String, String)>,
+    ) -> Result<Doc> {
         let (doc, author) = (self.docs.create().await?, self.docs.author_default().await?);
         let mut writes = JoinSet::new();
-        for (key, value) in workload.iter() {
+        for (key, value) in entries {
             if writes.len() == CONCURRENT_WRITES
                 && let Some(result) = writes.join_next().await
             {
@@ -81,6 +82,13 @@ impl IrohNode {
         }
         self.flush(&doc).await?;
         Ok(doc)
+    }
+
+    /// Opens the document that an earlier run has written.
+    pub(crate) async fn open(&self) -> Result<Doc> {
+        let documents: Vec<_> = TryStreamExt::try_collect(self.docs.list().await?).await?;
+        let (id, _) = documents.first().ok_or("there is no document")?;
+        Ok(self.docs.open(*id).await?.ok_or("document is missing")?)
     }
 
     async fn download(&self, hashes: &HashSet<Hash>, provider: EndpointId) -> Result<()> {
@@ -99,21 +107,27 @@ impl IrohNode {
         Ok(self.blobs.sync_db().await?)
     }
 
-    async fn read(&self, doc: &Doc, key: &str) -> Result<Vec<u8>> {
+    pub(crate) async fn read(&self, doc: &Doc, key: &str) -> Result<Vec<u8>> {
         let entry = doc
             .get_one(Query::key_exact(key))
             .await?
             .ok_or("entry is missing")?;
         Ok(self.blobs.get_bytes(entry.content_hash()).await?.into())
     }
+
+    pub(crate) async fn stop(self) -> Result {
+        Ok(self.router.shutdown().await?)
+    }
 }
 
 /// Measures one node while it writes `workload`, and then an empty node until all values are
 /// durable there.
 pub(super) async fn write_and_sync(workload: Workload) -> Result<(Timing, Timing)> {
-    let writer = IrohNode::start().await?;
+    let writer_dir = TempDir::new()?;
+    let reader_dir = TempDir::new()?;
+    let writer = IrohNode::start(writer_dir.path()).await?;
     let stopwatch = Stopwatch::start();
-    let source = writer.write(workload).await?;
+    let source = writer.write(workload.iter()).await?;
     let write_timing = stopwatch.read();
     let ticket = source
         .share(ShareMode::Read, AddrInfoOptions::Addresses)
@@ -121,7 +135,7 @@ pub(super) async fn write_and_sync(workload: Workload) -> Result<(Timing, Timing
     let mut missing: HashSet<Hash> = workload.iter().map(|(_, value)| Hash::new(value)).collect();
 
     let stopwatch = Stopwatch::start();
-    let reader = IrohNode::start().await?;
+    let reader = IrohNode::start(reader_dir.path()).await?;
     let doc = reader.docs.import_namespace(ticket.capability).await?;
     let mut events = doc.subscribe().await?;
     doc.start_sync(ticket.nodes).await?;

@@ -12,6 +12,8 @@ use interbot::Identity;
 use interbot::crypto::{CachingRustCrypto, CryptoProvider};
 
 use self::interbot_pair::InterbotWriter;
+#[cfg(feature = "iroh-docs")]
+pub(crate) use self::iroh_pair::IrohNode;
 use crate::{Result, cpu_seconds, print_figure, print_ratio, process_statistic};
 
 const WORKLOAD: Workload = Workload {
