@@ -204,17 +204,12 @@ pub(super) fn scan_records(core: &mut Core, params: &api::ScanRecords) -> Result
     Ok(Reply::Incomplete(response, missing))
 }
 
-pub(super) fn count(core: &Core, params: &api::Count) -> Result<Reply, Error> {
+pub(super) fn count(core: &mut Core, params: &api::Count) -> Result<Reply, Error> {
     let namespace = Namespace::new(params.kind, &params.namespace)?;
-    let store = core.store();
-    let prefix = &params.prefix;
-    check_prefix(prefix)?;
-    let count = match params.kind {
-        MergeKind::Counter => store.scan_counters(namespace, prefix, None).count(),
-        _ => store
-            .effective_entries(core.now().wall, namespace, prefix, None)
-            .count(),
-    };
+    check_prefix(&params.prefix)?;
+    let now = core.now();
+    core.replica().expire(now);
+    let count = core.store().count(namespace, &params.prefix);
     Ok(Reply::Now(Response::Count(count as u64)))
 }
 

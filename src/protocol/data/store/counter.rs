@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::gc::STEP_ENTRIES;
-use super::index::key_path;
+use super::index::{key_path, scan_range};
 use super::write::LocalWrite;
 use super::{ChangeCause, EntryStore, WriteError};
 use crate::protocol::data::clock::is_future;
@@ -83,16 +83,15 @@ impl EntryStore {
         prefix: &str,
         after: Option<&str>,
     ) -> impl Iterator<Item = (&str, i64)> + use<'_> {
-        let mut shards = self
-            .visible_after(namespace, prefix, after.map(|key| (key, None)))
-            .map_while(|signed| Some((signed.key(), i128::from(signed.counter_shard()?.total))))
-            .peekable();
+        let (start, end) = scan_range(namespace, prefix, after.map(|key| (key, None)));
+        let mut shards = self.index.shards_between(&start, &end).peekable();
 
         // The shards of a counter are adjacent.
         core::iter::from_fn(move || {
-            let (key, mut sum) = shards.next()?;
+            let (key, first) = shards.next()?;
+            let mut sum = i128::from(first);
             while let Some((_, total)) = shards.next_if(|(other, _)| *other == key) {
-                sum += total;
+                sum += i128::from(total);
             }
             Some((key, clamp(sum)))
         })

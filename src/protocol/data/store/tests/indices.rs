@@ -1,4 +1,6 @@
-//! Tests that the sorted logs and the kept pages of a scan of the past never change a result.
+//! Tests that counts, sorted logs and the kept pages of a scan of the past equal a full scan.
+
+use alloc::collections::BTreeSet;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -109,6 +111,11 @@ proptest! {
             let counters = keys.filter(|key| store.has_counter(KARMA, key));
             let totals = counters.map(|key| (key, store.counter(KARMA, key)));
             prop_assert!(store.scan_counters(KARMA, "", None).eq(totals));
+
+            let keys = BTreeSet::from_iter(store.index.iter().map(SignedEntry::key));
+            let now = store.index.clock();
+            let values = keys.iter().filter_map(|key| store.get(now, TOPICS, None, key));
+            prop_assert_eq!(store.count(TOPICS, ""), values.count());
 
             // The first read mostly continues the scan of the previous step, and the second loads
             // every page again.
