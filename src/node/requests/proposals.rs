@@ -80,7 +80,7 @@ pub(super) fn list(cx: &RequestContext<'_>, params: &api::ListProposals) -> Resu
     let open = ledger.state().proposals().map(|proposal| (proposal, None));
     let closed = ledger
         .decisions()
-        .filter(|_| params.include_closed)
+        .take_while(|_| params.include_closed)
         .map(|decision| (&decision.proposal, Some(decision)));
     let mut proposals: Vec<_> = open
         .chain(closed)
