@@ -34,6 +34,13 @@ pub(super) struct Submission {
     pub(super) events: Option<EventSender>,
 }
 
+impl Submission {
+    /// Returns `true` if the request visits a whole namespace, and so takes as long as a batch.
+    const fn is_long(&self) -> bool {
+        matches!(self.request, Request::Count(_) | Request::TopCounters(_))
+    }
+}
+
 /// A message from a handle to its driver.
 pub(super) enum DriverMessage {
     Request(Box<Submission>),
@@ -119,8 +126,12 @@ impl Driver {
             let Poll::Ready(Some(message)) = self.messages.poll_next_unpin(cx) else {
                 break;
             };
+            let is_long = matches!(&message, DriverMessage::Request(it) if it.is_long());
             self.handle_message(&mut submit, message);
             progress = Poll::Ready(());
+            if is_long {
+                break;
+            }
         }
         progress
     }
@@ -217,5 +228,40 @@ impl fmt::Debug for Driver {
             .field("requests", &self.replies.len())
             .field("subscriptions", &self.subscribers.len())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn host_gets_a_turn_after_each_request_that_visits_a_namespace() {
+        let (sender, messages) = futures_channel::mpsc::unbounded();
+        let mut driver = Driver::new(messages, oneshot::channel().0);
+        let get = || api::Get::new("facts", "tea").into();
+        let top = api::TopCounters::new("karma", 3).into();
+        let count = api::Count::new("karma").into();
+        for request in [get(), get(), top, count, get()] {
+            let submission = Submission {
+                request,
+                id: Arc::default(),
+                reply: oneshot::channel().0,
+                events: None,
+            };
+            let message = DriverMessage::Request(Box::new(submission));
+            sender.unbounded_send(message).unwrap();
+        }
+
+        let mut submitted = 0;
+        for expected in [3, 4, 5] {
+            let _ = driver.poll_with(&mut Context::from_waker(Waker::noop()), |_| {
+                submitted += 1;
+                RequestId(submitted)
+            });
+            assert_eq!(submitted, expected);
+        }
     }
 }
