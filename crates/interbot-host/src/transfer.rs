@@ -173,12 +173,19 @@ async fn positions(
     }
 }
 
-/// Returns the values or totals that `bot` could write itself, oldest first, and the number of the
-/// others, which are the per-author values of other bots.
+/// The order in which [`writable`] returns values. That of their dates can take a second scan.
+pub(crate) enum Order {
+    Key,
+    Date,
+}
+
+/// Returns the values or totals that `bot` could write itself, and the number of the others, which
+/// are the per-author values of other bots.
 pub(crate) async fn writable(
     bot: &impl Requester,
     namespace: &str,
     kind: MergeKind,
+    order: Order,
 ) -> Result<(Vec<BatchEntry>, u64), Error> {
     if kind == MergeKind::Counter {
         let counters = scan_counters(bot, namespace, "").await?;
@@ -189,7 +196,10 @@ pub(crate) async fn writable(
     }
 
     let own = bot.request(api::GetStatus::new()).await?.bot.id;
-    let entries = export(bot, namespace, kind, "").await?;
+    let entries = match order {
+        Order::Key => scan_entries(bot, namespace, kind, "").await?,
+        Order::Date => export(bot, namespace, kind, "").await?,
+    };
     let (writable, others): (Vec<_>, Vec<_>) = entries
         .into_iter()
         .partition(|entry| kind != MergeKind::PerAuthor || entry.author.id == own);
@@ -238,7 +248,7 @@ pub async fn import(
     // Skip the keys that already have the same value and expiry. Normalising makes equal JSON
     // values equal as text.
     let content = |entry: &BatchEntry| (entry.value.clone().normalised(), entry.expires_at);
-    let (present, _) = writable(bot, &batch.namespace, batch.kind).await?;
+    let (present, _) = writable(bot, &batch.namespace, batch.kind, Order::Key).await?;
     let present: HashMap<_, _> = present.iter().map(|it| (&it.key, content(it))).collect();
     let (equal, mut entries): (Vec<_>, Vec<_>) = entries
         .into_iter()

@@ -6,7 +6,7 @@ use interbot::api::{self, Error, Json, MergeKind, WriteMode};
 use interbot::client::Bot;
 
 use super::{MigrationReport, ValueKey};
-use crate::transfer;
+use crate::transfer::{self, Order, writable};
 
 /// The per-author namespace whose keys are the communities from which a bot has added counters. It
 /// is replicated, so that it outlasts a restored backup. A bot reads only its own markers.
@@ -33,9 +33,9 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         }
 
         // `left_behind` counts the per-author values of other bots, which this one cannot write.
-        let (mut entries, left_behind) = transfer::writable(source, &namespace, kind).await?;
+        let (mut entries, left_behind) = writable(source, &namespace, kind, Order::Date).await?;
         report.left_behind += left_behind;
-        let (existing, _) = transfer::writable(target, &namespace, kind).await?;
+        let (existing, _) = writable(target, &namespace, kind, Order::Key).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
 
         // A batch sets the total of a counter, so adding to it means writing the sum. For
