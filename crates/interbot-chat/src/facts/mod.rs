@@ -4,6 +4,7 @@ mod bulk;
 mod key;
 mod revert;
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt, stream};
@@ -368,7 +369,7 @@ impl Facts {
         while by_key.len() < limit
             && let Some(entry) = entries.try_next().await?
         {
-            let has_query = |fact: Fact| fold(&text::plain(&fact.text)).contains(&query);
+            let has_query = |fact: Preview<'_>| fold(&text::plain(&fact.text)).contains(&query);
             let key = self.scope.strip(&entry.key);
             if key.is_some_and(|key| key.contains(&query)) {
                 by_key.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
@@ -435,9 +436,16 @@ impl Facts {
     }
 }
 
-/// Reads a factoid without the checks of [`Facts::decode`], which cost several times as much. The
-/// result serves only to select entries.
-fn peek(entry: &Entry) -> Option<Fact> {
+/// The fields of a [`Fact`] by which a scan selects entries.
+#[derive(Deserialize)]
+struct Preview<'a> {
+    #[serde(borrow)]
+    text: Cow<'a, str>,
+    changed_at: Option<UnixMillis>,
+}
+
+/// Reads a factoid without the checks of [`Facts::decode`], which cost several times as much.
+fn peek(entry: &Entry) -> Option<Preview<'_>> {
     serde_json::from_slice(entry.value.as_bytes()).ok()
 }
 
