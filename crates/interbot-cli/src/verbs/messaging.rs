@@ -3,17 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use futures_util::{TryStreamExt, stream};
 use interbot::api::{self, Error, ErrorKind, Event, Json};
-use tokio::sync::mpsc;
 
 use super::{ValueArg, read_value};
 use crate::error::Result;
 use crate::output::{count, describe_event, escape_lines, millis, value_text};
 use crate::session::Session;
-
-/// The bot delivers this many messages of a sender ahead of their acknowledgements.
-const MAX_OPEN_ACKNOWLEDGEMENTS: usize = 100;
 
 #[derive(Subcommand)]
 pub(crate) enum MessagingVerb {
@@ -120,23 +115,15 @@ impl MessagingVerb {
             Self::Inbox { acknowledge, count } => {
                 // Acknowledging deletes a message. It follows the printing, so that a failure in
                 // between loses nothing.
-                let (printed, mut queue) = mpsc::unbounded_channel();
-                let print = session.follow(api::Inbox::new(), count, async move |event| {
-                    if acknowledge && let Event::Message(message) = event {
-                        let request = api::Acknowledge::new(message.id.clone());
-                        // Without a count, a reader such as `head` may stop at any message, and
-                        // those that were printed ahead would be lost.
-                        if count.is_none() {
-                            return session.request(request).await;
-                        }
-                        let _ = printed.send(Ok(request));
+                let after = async |event: &Event| match event {
+                    Event::Message(message) if acknowledge => {
+                        session
+                            .request(api::Acknowledge::new(message.id.clone()))
+                            .await
                     }
-                    Ok(())
-                });
-                // Concurrent acknowledgements share a disk flush.
-                let delete = stream::poll_fn(|cx| queue.poll_recv(cx))
-                    .try_for_each_concurrent(MAX_OPEN_ACKNOWLEDGEMENTS, |it| session.request(it));
-                tokio::try_join!(print, delete).map(drop)
+                    _ => Ok(()),
+                };
+                session.follow(api::Inbox::new(), count, after).await
             }
 
             Self::Call(args) => {
