@@ -369,9 +369,11 @@ impl Facts {
         while by_key.len() < limit
             && let Some(entry) = entries.try_next().await?
         {
+            let Some(key) = self.scope.strip(&entry.key) else {
+                continue;
+            };
             let has_query = |fact: Preview<'_>| fold(&text::plain(&fact.text)).contains(&query);
-            let key = self.scope.strip(&entry.key);
-            if key.is_some_and(|key| key.contains(&query)) {
+            if key.contains(&query) {
                 by_key.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
             } else if by_text.len() < limit && peek(&entry).is_some_and(has_query) {
                 by_text.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
