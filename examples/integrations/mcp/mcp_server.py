@@ -11,6 +11,8 @@ from mcp.server.mcpserver.exceptions import ToolError
 import interbot
 
 GROUP = "mcp"
+# The seconds that the bot gets to deliver a message that is already waiting, perhaps on its disk.
+MIN_WAIT = 1
 
 
 async def wait_for_loss(claim):
@@ -64,7 +66,7 @@ class Tools:
         """Returns the oldest unread message with its sender, or nothing if none arrives in time."""
         async with self._bot.inbox() as inbox:
             with contextlib.suppress(asyncio.TimeoutError):
-                message = await asyncio.wait_for(anext(inbox), wait_seconds)
+                message = await asyncio.wait_for(anext(inbox), max(wait_seconds, MIN_WAIT))
                 await self._bot.acknowledge(message)
                 return {"from": message.from_.name, "text": message.body}
         return {}

@@ -81,6 +81,23 @@ def test_two_models_share_data_messages_commands_and_claims(mcp, testbed):
     asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
 
 
+def test_wait_of_zero_returns_a_waiting_message(mcp, testbed):
+    ann_bot, bob_bot = testbed.community("ann", "bob")
+    # The bot has to load the long one from its disk.
+    texts = ["short", "long" * 10_000]
+    with bob_bot.inbox() as inbox:
+        for text in texts:
+            ann_bot.send("bob", text)
+            assert next(inbox).body == text
+
+    async def scenario():
+        async with client(mcp, testbed.data_dir("bob")) as bob:
+            return [await use(bob, "receive_message", wait_seconds=0) for _ in range(3)]
+
+    results = asyncio.run(asyncio.wait_for(scenario(), TIMEOUT))
+    assert [result.get("text") for result in results] == [*texts, None]
+
+
 def test_claim_is_lost_at_a_restart_of_its_bot(mcp, testbed):
     ann_bot, _ = testbed.community("ann", "bob")
 
