@@ -3,9 +3,13 @@
 import argparse
 import asyncio
 import contextlib
+import itertools
 import os
 import sys
 import time
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 import aiohttp
 import nio
@@ -14,34 +18,60 @@ import interbot
 from interbot.types import ChatChannel, ChatConfig, ChatMessage
 
 NETWORK = "matrix"
-# The longest pause after a failed sync, in seconds.
-MAX_PAUSE = 30
+# The age in seconds at which a message is ignored. Other bots may have forgotten their answer.
+MAX_AGE = 60
+# The pauses between the attempts at a request, in seconds.
+MAX_PAUSE = 10
+PAUSES = [1, 2, 4, 8, *5 * [MAX_PAUSE]]
 
 
 class SignedOutError(Exception):
     pass
 
 
-async def sync(client, **options):
-    """Repeats a sync until it succeeds. nio itself backs off only if it gets no response."""
-    pause = 1
-    while isinstance(response := await client.sync(**options), nio.ErrorResponse):
-        if response.status_code == "M_UNKNOWN_TOKEN":
-            raise SignedOutError("the bot's Matrix session was signed out. Start the bot again.")
-
-        status = response.transport_response.status
-        print(f"Cannot sync (HTTP {status}). Trying again in {pause} s.", file=sys.stderr)
-        await asyncio.sleep(pause)
-        pause = min(2 * pause, MAX_PAUSE)
+async def attempt(request: Awaitable[nio.Response]) -> nio.Response:
+    """Turns an exception into an error response. nio raises various ones for a broken body."""
+    try:
+        return await request
+    except Exception as error:
+        # The details can contain the access token.
+        return nio.ErrorResponse(type(error).__name__)
 
 
-async def sync_forever(client):
-    while True:
-        await sync(client, timeout=30_000)
+async def back_off(action: str, error: nio.ErrorResponse, pause: float) -> None:
+    http = error.transport_response
+    cause = f"HTTP {http.status}" if http else error.message
+    print(f"Cannot {action} ({cause}). Trying again in {pause} s.", file=sys.stderr)
+    await asyncio.sleep(pause)
+
+
+async def retry(
+    action: str, request: Callable[[], Awaitable[nio.Response]], pauses: Sequence[float]
+) -> nio.Response:
+    """Repeats a request that fails, unless the homeserver has refused it.
+
+    nio itself repeats one only if it gets no response, or is rate-limited.
+    """
+    for pause in pauses:
+        response = await attempt(request())
+        http = response.transport_response
+        if not isinstance(response, nio.ErrorResponse) or (http and 400 <= http.status < 500):
+            return response
+        await back_off(action, response, pause)
+    return await attempt(request())
 
 
 def is_private(room):
     return room.join_rule == "invite" and room.member_count == 2 and not room.encrypted
+
+
+def creators(create_event: nio.Event) -> list[str]:
+    """Returns the users with unlimited power, who exist since room version 12."""
+    content = create_event.source["content"]
+    version = content.get("room_version", "1")
+    if not version.isdecimal() or int(version) < 12:
+        return []
+    return [create_event.source["sender"], *content.get("additional_creators", [])]
 
 
 class MatrixBot:
@@ -50,10 +80,66 @@ class MatrixBot:
         self.started_at = time.monotonic()
         self.created_rooms = {}  # Private rooms that may not have been synced yet, by user.
         self.last_rooms = {}  # The private room in which each user has last written.
+        self.creators = {}  # By room. The power levels do not list them.
+
+    async def sync(self, **options: object) -> nio.SyncResponse:
+        """Repeats a sync until it succeeds, and notes who has power in each room."""
+        for pause in itertools.chain(PAUSES, itertools.repeat(MAX_PAUSE)):
+            response = await attempt(self.client.sync(**options))
+            if not isinstance(response, nio.ErrorResponse):
+                break
+            if response.status_code == "M_UNKNOWN_TOKEN":
+                raise SignedOutError(
+                    "the bot's Matrix session was signed out. Start the bot again."
+                )
+            await back_off("sync", response, pause)
+
+        for room_id, news in response.rooms.join.items():
+            for event in [*news.state, *news.timeline.events]:
+                if event.source.get("state_key") != "":
+                    continue
+                # nio takes this for a bad event if the room has been upgraded to version 12.
+                if event.source.get("type") == "m.room.create":
+                    self.creators[room_id] = creators(event)
+                # nio merges the new levels into the old, so a demoted user would keep the power.
+                elif isinstance(event, nio.PowerLevelsEvent):
+                    self.client.rooms[room_id].power_levels = event.power_levels
+        return response
+
+    async def read_messages(self) -> None:
+        while True:
+            since = self.client.next_batch
+            response = await self.sync(timeout=30_000)
+            for room_id, news in response.rooms.join.items():
+                events = news.timeline.events
+                if news.timeline.limited and news.timeline.prev_batch:
+                    events = await self.read_gap(room_id, since, news.timeline.prev_batch) + events
+                for event in events:
+                    if isinstance(event, nio.RoomMessageText) and self.is_recent(event):
+                        await self.on_message(self.client.rooms[room_id], event)
+
+    async def read_gap(self, room_id: str, since: str, until: str) -> list[nio.Event]:
+        """Returns the events that a sync has left out, oldest first, as far as they are recent."""
+        events: list[nio.Event] = []
+        while until and (not events or self.is_recent(events[-1])):
+            request = partial(self.client.room_messages, room_id, until, since, limit=100)
+            # The messages of all rooms wait meanwhile, so this gives up early.
+            page = await retry("read missed messages", request, PAUSES[:3])
+            if isinstance(page, nio.ErrorResponse):
+                print(f"Cannot read missed messages: {page}", file=sys.stderr)
+                break
+            events += page.chunk
+            until = page.end if page.end != until else None
+        return events[::-1]
+
+    def is_recent(self, event: nio.Event) -> bool:
+        """A sync can repeat old messages, for example after joining a room."""
+        age = event.source.get("unsigned", {}).get("age", 0) / 1000
+        return age < min(MAX_AGE, time.monotonic() - self.started_at)
 
     async def on_invite(self, room, event):
         if event.state_key == self.client.user_id and event.sender in self.owners:
-            await self.client.join(room.room_id)
+            await attempt(self.client.join(room.room_id))
             if not event.content.get("is_direct"):
                 await self.announce_bans_in(room)
 
@@ -69,7 +155,8 @@ class MatrixBot:
 
     async def on_message(self, room, event):
         level = room.power_levels.get_user_level(event.sender)
-        role = "trusted" if level >= 50 and not is_private(room) else "visitor"
+        has_power = level >= 50 or event.sender in self.creators.get(room.room_id, [])
+        role = "trusted" if has_power and not is_private(room) else "visitor"
         message = ChatMessage(
             channel=None if is_private(room) else room.room_id,
             nick=event.sender,
@@ -80,11 +167,7 @@ class MatrixBot:
         )
         if is_private(room):
             self.last_rooms[event.sender] = room
-        # A sync can repeat old messages, for example after joining a room.
-        age = event.source.get("unsigned", {}).get("age", 0) / 1000
-        if event.sender != self.client.user_id and age < min(
-            60, time.monotonic() - self.started_at
-        ):
+        if event.sender != self.client.user_id:
             with contextlib.suppress(interbot.StoppedError):  # The program is restarting.
                 await self.api.chat_message(network=NETWORK, message=message)
 
@@ -94,7 +177,7 @@ class MatrixBot:
                 self.created_rooms.pop(user, None)
                 return room.room_id
         if user not in self.created_rooms:
-            response = await self.client.room_create(is_direct=True, invite=[user])
+            response = await attempt(self.client.room_create(is_direct=True, invite=[user]))
             if isinstance(response, nio.RoomCreateResponse):
                 self.created_rooms[user] = response.room_id
         return self.created_rooms.get(user)
@@ -104,7 +187,10 @@ class MatrixBot:
         content = {"msgtype": msgtype, "body": text, "m.mentions": {}}
         if in_reply_to:
             content["m.relates_to"] = {"m.in_reply_to": {"event_id": in_reply_to}}
-        response = room_id and await self.client.room_send(room_id, "m.room.message", content)
+        # The homeserver recognises a repetition by its transaction id, and posts the message once.
+        transaction = str(uuid.uuid4())
+        request = partial(self.client.room_send, room_id, "m.room.message", content, transaction)
+        response = room_id and await retry("send a message", request, PAUSES)
         if not isinstance(response, nio.RoomSendResponse):
             print(f"Cannot send a message: {response or 'no private room'}", file=sys.stderr)
 
@@ -135,7 +221,7 @@ async def main(args):
             responses = [await client.login(os.environ.get("MATRIX_PASSWORD") or "?")]
         except (aiohttp.ClientError, asyncio.TimeoutError):
             sys.exit(f"error: cannot reach {args.homeserver}. --homeserver must be a full URL.")
-        client.config = nio.AsyncClientConfig()
+        client.config = nio.AsyncClientConfig(max_timeout_retry_wait_time=MAX_PAUSE)
         responses += [await client.join(room) for room in args.room if client.logged_in]
         if errors := [r for r in responses if isinstance(r, nio.ErrorResponse)]:
             sys.exit(f"error: {errors[0]}. Check --user, --room and MATRIX_PASSWORD.")
@@ -145,14 +231,13 @@ async def main(args):
         matrix = MatrixBot(client, bot, args.owner)
         client.add_event_callback(matrix.on_invite, nio.InviteMemberEvent)
         client.add_event_callback(matrix.on_member, nio.RoomMemberEvent)
-        await sync(client, full_state=True)  # Messages from before the start are not answered.
-        await sync(client)  # Synapse may have cached the first response before a restart.
-        client.add_event_callback(matrix.on_message, nio.RoomMessageText)
+        await matrix.sync(full_state=True)  # Messages from before the start are not answered.
+        await matrix.sync()  # Synapse may have cached the first response before a restart.
         identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
         config = ChatConfig(network=NETWORK, protocol="matrix", call_offers=True, **identity)
         events = await bot.api.chat_open(config=config)
         print(f"{client.user_id} is running.", flush=True)
-        await asyncio.gather(matrix.serve(events), sync_forever(client))
+        await asyncio.gather(matrix.serve(events), matrix.read_messages())
 
 
 if __name__ == "__main__":

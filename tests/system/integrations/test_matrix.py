@@ -5,6 +5,7 @@ import http.server
 import importlib.util
 import json
 import runpy
+import signal
 import sys
 import threading
 import time
@@ -78,7 +79,7 @@ class MatrixUser:
         self.request("PUT", f"rooms/{room}/send/m.room.message/{uuid.uuid4()}", content)
 
     def notices(self, room, contains=""):
-        events = self.request("GET", f"rooms/{room}/messages?dir=f&limit=200")["chunk"]
+        events = self.request("GET", f"rooms/{room}/messages?dir=f&limit=500")["chunk"]
         texts = [e["content"]["body"] for e in events if e["content"].get("msgtype") == "m.notice"]
         texts = [text.removeprefix("\u200b") for text in texts]
         return [text for text in texts if contains in text]
@@ -97,6 +98,69 @@ class MatrixUser:
         room = self.await_invitation(sender)
         self.request("POST", f"join/{room}", {})
         return room
+
+
+def start_bot(testbed, url, *options):
+    """Starts the bot `mat`, which Ann owns."""
+    testbed.start(
+        "mat",
+        *[sys.executable, INTEGRATIONS / "matrix/matrix_bot.py", "--homeserver", url],
+        *["--user", "@mat:localhost", "--owner", "@ann:localhost", *options],
+        env={"MATRIX_PASSWORD": PASSWORD},
+    )
+
+
+def test_creators_and_present_moderators_are_trusted(testbed):
+    url = start_synapse(testbed)
+    _, _, cleo, dan = [MatrixUser(url, name) for name in ["ann", "mat", "cleo", "dan"]]
+
+    def create(**options):
+        return cleo.request("POST", "createRoom", {"preset": "public_chat", **options})["room_id"]
+
+    def set_levels(room, users):
+        cleo.request("PUT", f"rooms/{room}/state/m.room.power_levels", {"users": users})
+
+    def is_trusted(user, room):
+        key = uuid.uuid4().hex
+        user.request("POST", f"join/{room}", {})
+        for command in f"learn {key} = hot", f"lock {key}", f"what {key}":
+            user.say(room, f"!{command}")
+        until(lambda: user.notices(room, f"{key} = hot"))
+        return bool(user.notices(room, f"Locked `{key}`"))
+
+    plain, old = create(), create(room_version="11")
+    upgrade = {"new_version": "12", "additional_creators": ["@dan:localhost"]}
+    path = f"rooms/{create(room_version='11')}/upgrade"
+    upgraded = cleo.request("POST", path, upgrade)["replacement_room"]
+    set_levels(plain, {"@dan:localhost": 50})
+    start_bot(testbed, url, "--room", plain, "--room", old, "--room", upgraded)
+    until(lambda: "is running" in testbed.log("mat"))
+    assert is_trusted(cleo, plain) and is_trusted(dan, plain) and is_trusted(dan, upgraded)
+
+    set_levels(plain, {})
+    set_levels(old, {})
+    assert not is_trusted(dan, plain) and not is_trusted(cleo, old)
+
+
+def test_commands_of_an_outage_are_answered_once_and_those_before_a_start_are_not(testbed):
+    url = start_synapse(testbed)
+    ann, _ = MatrixUser(url, "ann"), MatrixUser(url, "mat")
+    room = ann.request("POST", "createRoom", {"preset": "public_chat"})["room_id"]
+
+    for starts, key in enumerate(["tea", "milk"], 1):
+        ann.say(room, "!learn old = from before the start")
+        start_bot(testbed, url, "--room", room)
+        until(lambda starts=starts: testbed.log("mat").count("is running") == starts)
+        process = testbed.processes["mat"]
+        process.send_signal(signal.SIGSTOP)
+        # The first message ends the open sync, and the others fill more than a page.
+        for text in ["hello", "hello", f"!learn {key} = hot", *120 * ["chatter"], f"!what {key}"]:
+            ann.say(room, text)
+        process.send_signal(signal.SIGCONT)
+        until(lambda key=key: ann.notices(room, f"{key} = hot"))
+        process.send_signal(signal.SIGINT)
+        process.wait(TIMEOUT)
+    assert ann.notices(room) == ["Learned `tea`.", "tea = hot", "Learned `milk`.", "milk = hot"]
 
 
 def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
@@ -154,13 +218,34 @@ def test_failed_creation_of_a_private_room_is_tried_again():
     assert rooms == [None, "!new:localhost", "!new:localhost"]
 
 
+@pytest.mark.parametrize(
+    ("statuses", "requests"), [([502, None, 200], 3), ([403], 1), (20 * [500], 10)]
+)
+def test_send_is_repeated_with_its_transaction_id_unless_it_is_refused(statuses, requests):
+    nio, aiohttp = pytest.importorskip("nio"), pytest.importorskip("aiohttp")
+
+    def outcome(status):
+        response = nio.RoomSendResponse("$1", "!a:b") if status == 200 else nio.RoomSendError("no")
+        response.transport_response = mock.Mock(status=status)
+        return response if status else aiohttp.ClientPayloadError()
+
+    client = mock.Mock(room_send=mock.AsyncMock(side_effect=map(outcome, statuses)))
+    module = runpy.run_path(str(INTEGRATIONS / "matrix/matrix_bot.py"))
+    with mock.patch("asyncio.sleep"):
+        asyncio.run(module["MatrixBot"](client, mock.Mock(), []).send("!a:b", "tea"))
+    transactions = [call.args[3] for call in client.room_send.call_args_list]
+    assert transactions[0] and transactions == requests * transactions[:1]
+
+
 def test_bot_backs_off_after_errors_and_exits_when_it_is_signed_out(testbed):
     pytest.importorskip("nio")
     synced = 200, '{"next_batch": "1"}'
     failed = 502, "Bad Gateway"
+    cut_short = 200, "{", 100
+    malformed = 200, '{"next_batch": "2", "rooms": {"join": {"!a:b": {"timeline": 7}}}}'
     signed_out = 401, '{"errcode": "M_UNKNOWN_TOKEN", "error": "Invalid access token"}'
     # The bot has started after two successful syncs.
-    responses = iter([failed, synced, synced, failed, failed, synced, failed])
+    responses = iter([failed, synced, synced, cut_short, malformed, synced, failed])
     times = []
 
     class Homeserver(http.server.BaseHTTPRequestHandler):
@@ -173,20 +258,16 @@ def test_bot_backs_off_after_errors_and_exits_when_it_is_signed_out(testbed):
             times.append(time.monotonic())
             self.respond(*next(responses, signed_out))
 
-        def respond(self, status, body):
+        def respond(self, status, body, missing=0):
             self.send_response(status)
+            self.send_header("Content-Length", str(len(body) + missing))
             self.end_headers()
             self.wfile.write(body.encode())
 
     homeserver = testbed.enter_context(http.server.HTTPServer(("127.0.0.1", 0), Homeserver))
     threading.Thread(target=homeserver.serve_forever, daemon=True).start()
     testbed.callback(homeserver.shutdown)
-    testbed.start(
-        "mat",
-        *[sys.executable, INTEGRATIONS / "matrix/matrix_bot.py"],
-        *["--homeserver", f"http://127.0.0.1:{homeserver.server_port}"],
-        *["--user", "@mat:localhost", "--owner", "@ann:localhost"],
-    )
+    start_bot(testbed, f"http://127.0.0.1:{homeserver.server_port}")
 
     until(lambda: len(times) >= 8)
     for index, pause in {0: 1, 3: 1, 4: 2, 6: 1}.items():
