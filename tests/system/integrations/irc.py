@@ -339,7 +339,7 @@ class IrcServer:
         config = testbed.root / name / "bot.cfg"
         testbed.start(name, sys.executable, "-c", main, "start", "--config", config)
 
-    def irc_bot(self, name, bans="announce"):
+    def irc_bot(self, name, bans="announce", more=""):
         self.testbed.write(
             name,
             "irc_bot.toml",
@@ -353,6 +353,7 @@ class IrcServer:
             listen = "{self.testbed.address(name)}"
             bans = "{bans}"
             data_dir = "{self.testbed.data_dir(name)}"
+            {more}
             """,
         )
         self.testbed.start(name, os.environ["IRC_BOT_PROGRAM"])

@@ -14,7 +14,7 @@ use crate::settings::Settings;
 /// Runs the bot until it receives SIGINT or SIGTERM.
 pub async fn run(settings: &Settings) -> Result<(), Error> {
     let mut bot = start(settings).await?;
-    let (connection, mut reports) = Connection::open(settings.irc());
+    let (connection, mut reports) = Connection::open(settings.clone());
     let mut network = Network::new(settings, &connection);
     let mut notice = None;
     while let Some(migration) = serve(&bot, settings, &mut network, &mut reports, notice).await? {

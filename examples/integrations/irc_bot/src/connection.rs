@@ -1,16 +1,17 @@
 //! Keeps a connection to the IRC server.
 
-use std::error::Error as _;
+use std::io;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use irc::client::prelude::{Capability, Client, Command, Config, Message, Response};
-use irc::error::Error;
+use irc_proto::{Command, Message, Response};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::link::Link;
 use crate::log;
+use crate::registration::Registration;
+use crate::settings::Settings;
 
 const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
@@ -19,6 +20,8 @@ const COMMAND_BURST: u32 = 4;
 const COMMAND_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two background commands.
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// The bot sends a `PING` after this much silence, and reconnects after twice as much.
+const MAX_SILENCE: Duration = Duration::from_secs(90);
 /// How long the server may take to close the connection after `QUIT`.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Commands beyond this number in one queue are dropped.
@@ -46,12 +49,11 @@ pub struct Connection {
 
 impl Connection {
     /// Connects, and reconnects whenever necessary.
-    pub fn open(config: Config) -> (Self, mpsc::Receiver<Report>) {
+    pub fn open(settings: Settings) -> (Self, mpsc::Receiver<Report>) {
         let (urgent, urgent_queue) = mpsc::channel(QUEUE_LEN);
         let (background, background_queue) = mpsc::channel(QUEUE_LEN);
         let (reporter, reports) = mpsc::channel(QUEUE_LEN);
         let worker = Worker {
-            config,
             urgent: urgent_queue,
             background: background_queue,
             reporter,
@@ -60,7 +62,7 @@ impl Connection {
             Self {
                 urgent,
                 background,
-                task: tokio::spawn(worker.run()),
+                task: tokio::spawn(worker.run(settings)),
             },
             reports,
         )
@@ -120,29 +122,29 @@ impl FloodLimit {
 }
 
 struct Worker {
-    config: Config,
     urgent: mpsc::Receiver<Outgoing>,
     background: mpsc::Receiver<Command>,
     reporter: mpsc::Sender<Report>,
 }
 
 impl Worker {
-    async fn run(mut self) {
+    async fn run(mut self, settings: Settings) {
         let mut delay = MIN_RECONNECT_DELAY;
         loop {
             let started = Instant::now();
-            let Err(cause) = self.serve().await else {
+            let Err(cause) = self.serve(&settings).await else {
                 return;
             };
             if started.elapsed() > MAX_RECONNECT_DELAY {
                 delay = MIN_RECONNECT_DELAY;
             }
-            let (server, port) = (self.config.server().unwrap_or_default(), self.config.port());
             log(&format!(
-                "{server}:{port}: {cause}; reconnecting in {} s",
+                "{}:{}: {cause}; reconnecting in {} s",
+                settings.server,
+                settings.port,
                 delay.as_secs()
             ));
-            self.report(Report::Received(Command::ERROR(cause).into()))
+            self.report(Report::Received(Command::ERROR(cause.to_string()).into()))
                 .await;
             sleep(delay).await;
             delay = (2 * delay).min(MAX_RECONNECT_DELAY);
@@ -150,23 +152,19 @@ impl Worker {
     }
 
     /// Runs one connection. Returns `Ok` after `QUIT`, and otherwise the cause of its end.
-    async fn serve(&mut self) -> Result<(), String> {
-        let mut client = Client::from_config(self.config.clone())
-            .await
-            .map_err(describe)?;
-        client
-            .send_cap_req(&[Capability::AccountTag])
-            .map_err(describe)?;
-        client.identify().map_err(describe)?;
-        let mut stream = client.stream().map_err(describe)?;
+    async fn serve(&mut self, settings: &Settings) -> io::Result<()> {
+        let mut link = Link::connect(settings).await?;
+        let (mut registration, commands) = Registration::start(settings);
+        link.send(commands).await?;
 
         let mut all_commands = FloodLimit::new(COMMAND_BURST, COMMAND_INTERVAL);
         let mut background_commands = FloodLimit::new(1, BACKGROUND_INTERVAL);
         let mut is_registered = false;
-        let mut is_quitting = false;
-        let mut had_parse_error = false;
+        let mut ping_at = Instant::now() + MAX_SILENCE;
+        let mut has_pinged = false;
 
         loop {
+            let sasl_deadline = registration.sasl_deadline;
             let next_urgent = async {
                 all_commands.ready().await;
                 self.urgent.recv().await
@@ -178,23 +176,31 @@ impl Worker {
             };
 
             let (command, receipt) = tokio::select! {
-                message = stream.next() => match message {
-                    // After a parse error the stream yields `None` once, and resumes only when
-                    // more data arrives.
-                    Some(Err(Error::InvalidMessage { .. })) => {
-                        had_parse_error = true;
-                        (Command::PING("resume".into(), None), None)
+                message = link.receive() => {
+                    let message = message?;
+                    ping_at = Instant::now() + MAX_SILENCE;
+                    has_pinged = false;
+                    let replies = match &message.command {
+                        Command::ERROR(text) => return Err(io::Error::other(text.clone())),
+                        Command::PING(token, _) => vec![Command::PONG(token.clone(), None)],
+                        command => registration.handle(command).map_err(io::Error::other)?,
+                    };
+                    link.send(replies).await?;
+                    is_registered |= self.receive(message, is_registered).await;
+                    continue;
+                }
+                () = sleep_until(sasl_deadline.unwrap_or(ping_at)), if sasl_deadline.is_some() => {
+                    link.send(registration.fail_sasl("the services do not answer")).await?;
+                    continue;
+                }
+                () = sleep_until(ping_at) => {
+                    if has_pinged {
+                        return Err(io::Error::other("the server does not answer"));
                     }
-                    None if std::mem::take(&mut had_parse_error) => continue,
-                    Some(Ok(_)) if is_quitting => continue,
-                    _ if is_quitting => return Ok(()),
-                    None => return Err("the server has closed the connection".into()),
-                    Some(Err(error)) => return Err(describe(error)),
-                    Some(Ok(message)) => {
-                        is_registered |= self.receive(message, is_registered).await?;
-                        continue;
-                    }
-                },
+                    ping_at = Instant::now() + MAX_SILENCE;
+                    has_pinged = true;
+                    (Command::PING("keepalive".into(), None), None)
+                }
                 Some(outgoing) = next_urgent, if is_registered => outgoing,
                 Some(command) = next_background, if is_registered => {
                     background_commands.charge();
@@ -203,8 +209,12 @@ impl Worker {
             };
 
             all_commands.charge();
-            is_quitting |= matches!(command, Command::QUIT(_));
-            client.send(command).map_err(describe)?;
+            let is_quitting = matches!(command, Command::QUIT(_));
+            link.send(vec![command]).await?;
+            if is_quitting {
+                while link.receive().await.is_ok() {}
+                return Ok(());
+            }
             if let Some(receipt) = receipt {
                 self.report(Report::Sent(receipt)).await;
             }
@@ -217,12 +227,8 @@ impl Worker {
     }
 
     /// Passes a message on, and returns `true` if it completes the registration.
-    async fn receive(&mut self, message: Message, is_registered: bool) -> Result<bool, String> {
+    async fn receive(&mut self, message: Message, is_registered: bool) -> bool {
         let completes_registration = match &message.command {
-            Command::ERROR(text) => return Err(text.clone()),
-            Command::Response(Response::ERR_PASSWDMISMATCH, _) => {
-                return Err("the server has rejected `server_password`".into());
-            }
             Command::Response(Response::RPL_ENDOFMOTD | Response::ERR_NOMOTD, _) => !is_registered,
             _ => false,
         };
@@ -231,14 +237,6 @@ impl Worker {
             && (self.urgent.try_recv().is_ok() || self.background.try_recv().is_ok())
         {}
         self.report(Report::Received(message)).await;
-        Ok(completes_registration)
-    }
-}
-
-fn describe(error: Error) -> String {
-    match (&error, error.source()) {
-        (Error::NoUsableNick, _) => "the nickname and its alternatives are taken".into(),
-        (_, Some(cause)) => format!("{error}: {cause}"),
-        (_, None) => error.to_string(),
+        completes_registration
     }
 }

@@ -4,7 +4,9 @@
 
 mod bot;
 mod connection;
+mod link;
 mod network;
+mod registration;
 mod settings;
 
 use std::error::Error;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use interbot_chat::{Channel, Chat, ListedBan};
-use irc::client::prelude::{ChannelMode, Command, Message, Mode, Response};
+use irc_proto::{Command, Message, Response};
 
 use super::Network;
 use crate::log;
@@ -58,11 +58,13 @@ impl Network<'_> {
                     chat.leave_channel(&channel.name);
                 }
             }
-            Command::ChannelMODE(name, modes) => self.update(chat, name, |this, channel| {
-                for mode in modes {
-                    this.apply_mode(channel, nick, mode);
+            Command::Raw(command, arguments) if command == "MODE" => {
+                if let [name, words @ ..] = &arguments[..] {
+                    self.update(chat, name, |this, channel| {
+                        this.apply_modes(channel, nick, words)
+                    });
                 }
-            }),
+            }
             Command::Response(response, arguments) => {
                 self.track_response(chat, *response, arguments)
             }
@@ -175,19 +177,34 @@ impl Network<'_> {
         }
     }
 
-    fn apply_mode(&self, channel: &mut ChannelState, setter: &str, mode: &Mode<ChannelMode>) {
-        match mode {
-            Mode::Plus(ChannelMode::Oper, Some(nick)) => {
-                channel.operators.insert(self.fold(nick));
+    /// Applies the parameters of a `MODE` after the channel, such as `["-lo", "bob"]`.
+    fn apply_modes(&self, channel: &mut ChannelState, setter: &str, words: &[String]) {
+        let mut words = words.iter();
+        let modes = words.next().map_or("", String::as_str);
+        let mut sign = '+';
+        for mode in modes.chars() {
+            if matches!(mode, '+' | '-') {
+                sign = mode;
+            } else if self.has_argument(sign, mode)
+                && let Some(argument) = words.next()
+            {
+                match (sign, mode) {
+                    ('+', 'o') => _ = channel.operators.insert(self.fold(argument)),
+                    ('-', 'o') => _ = channel.operators.remove(&self.fold(argument)),
+                    ('+', 'b') => self.add_ban(channel, argument, setter),
+                    ('-', 'b') => _ = channel.bans.remove(&self.fold(argument)),
+                    _ => {}
+                }
             }
-            Mode::Minus(ChannelMode::Oper, Some(nick)) => {
-                channel.operators.remove(&self.fold(nick));
-            }
-            Mode::Plus(ChannelMode::Ban, Some(mask)) => self.add_ban(channel, mask, setter),
-            Mode::Minus(ChannelMode::Ban, Some(mask)) => {
-                channel.bans.remove(&self.fold(mask));
-            }
-            _ => {}
+        }
+    }
+
+    fn has_argument(&self, sign: char, mode: char) -> bool {
+        // The types are lists, settings, settings that are removed without an argument, and flags.
+        match self.chanmodes.split(',').position(|it| it.contains(mode)) {
+            Some(0 | 1) => true,
+            Some(2) => sign == '+',
+            _ => self.prefix.contains(mode),
         }
     }
 

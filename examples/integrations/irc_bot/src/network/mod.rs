@@ -6,7 +6,7 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 
 use interbot_chat::{self as chat, Chat, Config, Event, Line, Role};
-use irc::client::prelude::{ChannelExt, Command, Message, Prefix, Response};
+use irc_proto::{ChannelExt, Command, Message, Prefix, Response};
 use serde::Deserialize;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 
@@ -18,7 +18,7 @@ use owners::Owners;
 
 /// The name of a network whose server does not announce one. All integrations use the same.
 const DEFAULT_NETWORK: &str = "irc";
-/// The line of a `WHOIS` reply that names the user's account. The `irc` crate has no name for it.
+/// The line of a `WHOIS` reply that names the user's account. `irc_proto` has no name for it.
 const RPL_WHOISACCOUNT: &str = "330";
 
 /// The bot's view of one IRC network.
@@ -29,6 +29,9 @@ pub struct Network<'a> {
     config: Config,
     /// The capacity of a channel's ban list, if the server has announced it.
     max_bans: Option<u32>,
+    /// The server's `CHANMODES` and `PREFIX`, which say which channel modes have an argument.
+    chanmodes: String,
+    prefix: String,
     /// The channels that the bot is in, by case-folded name.
     channels: BTreeMap<String, ChannelState>,
     /// The channels that have refused the bot since it has connected or logged in.
@@ -46,12 +49,14 @@ impl<'a> Network<'a> {
             .clone_from(&settings.separate_channels);
         config.real_name = Some(REAL_NAME.into());
         // Until the server names the account, protect the most likely one.
-        config.account = Some(settings.nickname.clone());
+        config.account = Some(settings.account().into());
         Self {
             settings,
             connection,
             config,
             max_bans: None,
+            chanmodes: "beI,k,l,imnpst".into(),
+            prefix: "(qaohv)~&@%+".into(),
             channels: BTreeMap::new(),
             refused_channels: BTreeSet::new(),
             owners: Owners::default(),
@@ -234,6 +239,8 @@ impl<'a> Network<'a> {
                 let mapping = Deserialize::deserialize(StrDeserializer::<ValueError>::new(value));
                 self.config.case_mapping = mapping.unwrap_or_default();
             }
+            "CHANMODES" => self.chanmodes = value.into(),
+            "PREFIX" => self.prefix = value.into(),
             "MODES" => self.config.limits.bans_per_line = value.parse().unwrap_or(3).max(1),
             "MAXLIST" => {
                 let mut limits = value.split(',').filter_map(|limit| limit.split_once(':'));

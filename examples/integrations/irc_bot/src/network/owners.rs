@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use interbot_chat::Mask;
-use irc::client::prelude::Command;
+use irc_proto::Command;
 
 use crate::connection::Connection;
 
