@@ -619,6 +619,42 @@ def test_damaged_bot_is_restored_while_alone_and_later_repairs_itself(testbed):
     assert "was damaged" in execute(bot.name, "doctor", None).stdout
 
 
+def make_unreadable(bot, database):
+    """Stops the bot, and returns a database's path and the place to which its content has moved."""
+    bot.stop()
+    [file] = Path(bot.name).glob(f"state/{database}.*.redb")
+    content = file.rename(f"{bot.name}-{database}")
+    # A directory can be renamed but not read, like a file with a bad sector.
+    file.mkdir()
+    return file, content
+
+
+@recipe("The database is damaged")
+def test_unreadable_second_copy_is_rebuilt_and_the_first_is_kept(testbed):
+    [bot] = community(testbed, 1)
+    other = admit([bot], "b2", "learner")
+    other.stop()
+    bot.run("put facts tea hot")
+    make_unreadable(bot, "backup")
+    bot = bot.restart()
+    assert "second copy" in execute(bot.name, "doctor", None).stdout
+
+    # The error passes, and only this bot has the value.
+    file, content = make_unreadable(bot, "items")
+    assert str(file) in execute(bot.name, "run", 1).stderr
+    file.rmdir()
+    content.rename(file)
+    bot = bot.restart()
+    other = other.restart()
+    expect_value([bot, other], "tea", "hot")
+
+    # The error stays.
+    file, _ = make_unreadable(bot, "items")
+    error = execute(bot.name, "run", 1).stderr
+    file.rename(re.search(r"rename the file to (\S+)", error)[1])
+    expect_value([bot.restart()], "tea", "hot")
+
+
 @recipe("The clock was wrong")
 def test_entries_from_a_fast_clock_are_dated_anew(testbed, size):
     if not (libfaketime := find_libfaketime()):

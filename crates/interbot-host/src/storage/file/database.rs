@@ -21,6 +21,7 @@ use redb::{
 };
 
 use super::overlay::Overlay;
+use super::pages::is_shortage;
 use crate::files;
 use crate::storage::Visit;
 
@@ -57,6 +58,9 @@ const LOAD_BUFFER_LEN: usize = 1 << 20;
 pub(super) enum Failure {
     /// The file is not what was written. The text describes the symptom.
     Damaged(String),
+    /// The disk has failed. That may be a bad sector or a wrong checksum on ZFS, which stays, or a
+    /// loose cable or a network file system's timeout, which passes. The error is the same.
+    Disk(io::Error),
     /// The system refused the operation, for example because the disk is full.
     Io(io::Error),
 }
@@ -65,6 +69,7 @@ impl<E: Into<redb::Error>> From<E> for Failure {
     fn from(error: E) -> Self {
         use io::ErrorKind::{InvalidData, ResourceBusy, UnexpectedEof};
         match error.into() {
+            redb::Error::Io(error) if is_disk_failure(&error) => Self::Disk(error),
             redb::Error::Io(error) if !matches!(error.kind(), InvalidData | UnexpectedEof) => {
                 Self::Io(error)
             }
@@ -83,9 +88,20 @@ impl Failure {
     pub(super) fn into_io(self) -> io::Error {
         match self {
             Self::Damaged(symptom) => io::Error::new(io::ErrorKind::InvalidData, symptom),
-            Self::Io(error) => error,
+            Self::Disk(error) | Self::Io(error) => error,
         }
     }
+}
+
+/// Returns `true` if `error` comes from the system, and is no refusal. The errors of a failing disk
+/// differ between file systems, and have no [`io::ErrorKind`].
+fn is_disk_failure(error: &io::Error) -> bool {
+    use io::ErrorKind::{
+        FileTooLarge, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
+    };
+    let is_full = matches!(error.kind(), FileTooLarge | QuotaExceeded | StorageFull);
+    let is_forbidden = matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem);
+    error.raw_os_error().is_some() && !is_full && !is_forbidden && !is_shortage(error)
 }
 
 /// Runs `operation`, and treats a panic as damage. redb verifies pages only when it opens a file,

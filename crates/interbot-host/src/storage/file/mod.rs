@@ -52,6 +52,9 @@ const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 /// member has received are then lost. If the stored member list has no other member, or no longer
 /// has this bot, nothing is discarded: opening fails, and the error names the ways out.
 ///
+/// If the disk reports an error, the second file is rebuilt. The first is kept, because the error
+/// may pass: the bot stops or does not start, and the error names the ways out.
+///
 /// After a crash, damage in the very last commit looks like an unfinished write, and that commit is
 /// dropped without a report.
 ///
@@ -128,16 +131,15 @@ impl FileStorage {
         // An operation begins with the first database, and changes this if it goes on to the
         // backup.
         files.last_used = ITEMS;
-        let symptom = match catch_damage(|| operation(files)) {
-            Err(Failure::Damaged(symptom)) => symptom,
-            result => return result.map_err(Failure::into_io),
+        let defect = match catch_damage(|| operation(files)) {
+            Ok(output) => return Ok(output),
+            Err(failure) => Defect::of(failure)?,
         };
 
         // The first database may be set aside only if its data can be fetched again. The backup
         // always may, because it has only second copies.
         let damaged = files.last_used;
         self.close();
-        let defect = Defect::Damaged(symptom);
         let permission = match damaged {
             ITEMS => self.dir.permit_item_loss(&defect),
             _ => Ok(()),
@@ -150,6 +152,7 @@ impl FileStorage {
         // A running node relies on the items that it has stored, so it has to stop. The next start
         // completes the repair, or explains why it cannot.
         if damaged == ITEMS && loss == ItemLoss::Fatal {
+            self.dir.check_readable(ITEMS, &defect)?;
             let problem = self.dir.describe(ITEMS, &defect);
             let message = format!("{problem}; check the disk, and start the bot again");
             return Err(Failure::Damaged(message).into_io());
@@ -378,6 +381,19 @@ enum Defect {
     Missing,
     /// Holds the symptom.
     Damaged(String),
+    /// Holds the symptom. The file may be intact; see [`Failure::Disk`].
+    Unreadable(String),
+}
+
+impl Defect {
+    /// Fails if `failure` says nothing about the file.
+    fn of(failure: Failure) -> io::Result<Self> {
+        match failure {
+            Failure::Damaged(symptom) => Ok(Self::Damaged(symptom)),
+            Failure::Disk(error) => Ok(Self::Unreadable(error.to_string())),
+            Failure::Io(error) => Err(error),
+        }
+    }
 }
 
 /// The directory of the databases.
@@ -401,7 +417,30 @@ impl StateDir {
         match defect {
             Defect::Missing => format!("{} is missing", path.display()),
             Defect::Damaged(symptom) => format!("{} is damaged ({symptom})", path.display()),
+            Defect::Unreadable(symptom) => format!("cannot use {}: {symptom}", path.display()),
         }
+    }
+
+    /// Fails if the database `name`, which the bot cannot do without, has `defect` because of an
+    /// error that may pass.
+    fn check_readable(&self, name: &str, defect: &Defect) -> io::Result<()> {
+        if !matches!(defect, Defect::Unreadable(_)) {
+            return Ok(());
+        }
+
+        let mut hint = "nothing was discarded; check the disk, and start the bot again. If the \
+            error stays, run `interbot restore FILE --replace` with a backup"
+            .to_owned();
+        // The database then counts as missing. This name overwrites no file of an earlier repair.
+        if name == ITEMS {
+            hint += &format!(
+                ". Without one, the bot can keep its community but loses the data that no other \
+                 member has: for that, rename the file to {}",
+                self.file(ITEMS, "unreadable").display()
+            );
+        }
+        let error = Error::new(ErrorKind::Io, self.describe(name, defect));
+        Err(io::Error::other(error.with_hint(hint)))
     }
 
     /// The format version is part of the file name, where damage to the contents cannot change it.
@@ -429,6 +468,9 @@ impl StateDir {
         }
 
         let backup = self.open_intact(BACKUP, Access::ReadWrite)?;
+        if let (Err(_), Err(defect)) = (&items, &backup) {
+            self.check_readable(BACKUP, defect)?;
+        }
         for (name, database) in [(BACKUP, &backup), (ITEMS, &items)] {
             if let Err(defect) = database {
                 self.set_aside(name, defect, reports)?;
@@ -516,13 +558,13 @@ impl StateDir {
                 ))
             }
             Ok(database) => Ok(database.ok_or(Defect::Missing)),
-            Err(Failure::Damaged(symptom)) => Ok(Err(Defect::Damaged(symptom))),
-            Err(Failure::Io(error)) => Err(error),
+            Err(failure) => Defect::of(failure).map(Err),
         }
     }
 
     /// Fails unless the bot can do without the first database, which has `defect`. Changes nothing.
     fn permit_item_loss(&self, defect: &Defect) -> io::Result<()> {
+        self.check_readable(ITEMS, defect)?;
         let is_missing = matches!(defect, Defect::Missing);
         let was_set_aside = |name| self.file(name, "damaged").exists();
 
@@ -536,7 +578,8 @@ impl StateDir {
                 return Ok(());
             }
             // Starting empty would make the bot forget its community, or found another one.
-            Err(_) => {
+            Err(defect) => {
+                self.check_readable(BACKUP, &defect)?;
                 return Err(corrupted(
                     format!("both databases in {} are damaged", self.path.display()),
                     "run `interbot restore FILE --replace` with a backup, or move this directory \
@@ -573,11 +616,9 @@ impl StateDir {
 
     /// Passes the pages of the history and the items of `database` to `visit`.
     fn for_each(&self, database: &Database, hint: &str, visit: Visit<'_>) -> io::Result<()> {
-        catch_damage(|| database.for_each(visit)).map_err(|failure| match failure {
-            Failure::Damaged(symptom) => {
-                corrupted(self.describe(ITEMS, &Defect::Damaged(symptom)), hint)
-            }
-            Failure::Io(error) => error,
+        catch_damage(|| database.for_each(visit)).map_err(|failure| match Defect::of(failure) {
+            Ok(defect) => corrupted(self.describe(ITEMS, &defect), hint),
+            Err(error) => error,
         })?;
         self.pages().for_each(&self.owner.id(), visit)
     }
@@ -585,7 +626,7 @@ impl StateDir {
     /// Renames the database `name` to the extension `damaged`, and reports that. Does nothing if
     /// the database is merely missing.
     fn set_aside(&self, name: &str, defect: &Defect, reports: &mut Vec<String>) -> io::Result<()> {
-        let Defect::Damaged(symptom) = defect else {
+        let (Defect::Damaged(symptom) | Defect::Unreadable(symptom)) = defect else {
             return Ok(());
         };
         let path = self.file(name, "redb");

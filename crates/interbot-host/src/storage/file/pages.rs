@@ -153,7 +153,7 @@ impl PageDir {
 }
 
 /// Returns `true` if `error` means that the process lacks memory or file descriptors.
-fn is_shortage(error: &io::Error) -> bool {
+pub(super) fn is_shortage(error: &io::Error) -> bool {
     #[cfg(unix)]
     {
         use rustix::io::Errno;
