@@ -9,8 +9,8 @@ use std::{fmt, io};
 use interbot::api::{Error, ErrorKind, Event, Method};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 
@@ -54,7 +54,7 @@ struct Outgoing<'a> {
 /// The members of a response. A notification has none of them.
 #[derive(Deserialize)]
 struct Incoming {
-    id: Option<Value>,
+    id: Option<Raw>,
     result: Option<Raw>,
     error: Option<ErrorObject>,
 }
@@ -251,7 +251,7 @@ impl Receivers {
                 event,
             }) => {
                 let event = serde_json::from_str(event.get());
-                if let (Some(id), Ok(event)) = (subscription.as_u64(), event) {
+                if let (Ok(id), Ok(event)) = (subscription.get().parse(), event) {
                     self.deliver(id, event);
                 }
             }
@@ -261,8 +261,9 @@ impl Receivers {
         }
     }
 
-    fn respond(&mut self, id: &Value, result: Result<Raw, Error>) {
-        if let Some(response) = id.as_u64().and_then(|id| self.responses.remove(&id)) {
+    fn respond(&mut self, id: &RawValue, result: Result<Raw, Error>) {
+        let id = id.get().parse().ok();
+        if let Some(response) = id.and_then(|id| self.responses.remove(&id)) {
             let _ = response.send(result);
         }
     }

@@ -13,7 +13,6 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 use interbot::api::{self, Error, ErrorKind};
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -21,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::framing::{Line, LineReader, salvage_id};
-use super::message::{self, ErrorObject, Notification, Request, Response, encode, response};
+use super::message::{self, ErrorObject, Notification, Raw, Request, Response, encode, response};
 use super::methods::Session;
 use super::requests::OpenRequest;
 
@@ -207,7 +206,7 @@ impl Connection {
         if !(1..=MAX_BATCH_LEN).contains(&messages.len()) {
             let message = format!("a batch must have 1 to {MAX_BATCH_LEN} requests");
             let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
-            return Err(response(&Value::Null, Err(error)));
+            return Err(response(RawValue::NULL, Err(error)));
         }
 
         // Each request is charged an equal share of the line against `MAX_OPEN_BYTES`. They start
@@ -272,7 +271,7 @@ impl Connection {
         let open = self
             .session
             .requests
-            .insert(id.as_ref(), replies.boxed(), is_subscription);
+            .insert(id.as_deref(), replies.boxed(), is_subscription);
         Ok(StartedRequest {
             id,
             open,
@@ -283,7 +282,7 @@ impl Connection {
 }
 
 struct StartedRequest {
-    id: Option<Value>,
+    id: Option<Raw>,
     open: OpenRequest,
     is_subscription: bool,
     _capacity: OwnedSemaphorePermit,

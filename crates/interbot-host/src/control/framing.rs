@@ -2,19 +2,20 @@
 
 use std::io;
 
-use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+
+use super::message::{Raw, is_id};
 
 /// Maximum length in bytes of an id that [`IdScanner`] recognises, including its quotes.
 const MAX_ID_LEN: usize = 256;
 
 /// One line of input.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Line {
     /// The bytes of the line, without the line feed.
     Complete(Vec<u8>),
     /// The line exceeded the limit and was discarded. `id` is `null` if none was found in it.
-    TooLong { id: Value },
+    TooLong { id: Raw },
 }
 
 /// Reads lines, and buffers at most `max_len` bytes of each.
@@ -74,7 +75,7 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
 }
 
 /// Returns the top-level `id` in a message that could not be parsed, or `null` if there is none.
-pub(super) fn salvage_id(line: &[u8]) -> Value {
+pub(super) fn salvage_id(line: &[u8]) -> Raw {
     let mut scanner = IdScanner::default();
     scanner.feed(line);
     scanner.finish()
@@ -89,7 +90,7 @@ struct IdScanner {
     is_escaped: bool,
     /// The start of the current top-level member, without white space between tokens.
     member: Vec<u8>,
-    id: Value,
+    id: Raw,
 }
 
 impl IdScanner {
@@ -123,14 +124,17 @@ impl IdScanner {
     }
 
     fn push(&mut self, byte: u8) {
-        if self.depth == 1 && self.member.len() < Self::KEY.len() + MAX_ID_LEN {
+        // One byte more than the limit shows that an id is too long.
+        if self.depth == 1 && self.member.len() <= Self::KEY.len() + MAX_ID_LEN {
             self.member.push(byte);
         }
     }
 
     fn end_member(&mut self) {
         if let Some(value) = self.member.strip_prefix(Self::KEY)
-            && let Ok(id @ (Value::Number(_) | Value::String(_))) = serde_json::from_slice(value)
+            && value.len() <= MAX_ID_LEN
+            && let Ok(id) = serde_json::from_slice::<Raw>(value)
+            && is_id(&id)
         {
             self.id = id;
         }
@@ -138,7 +142,7 @@ impl IdScanner {
     }
 
     /// Returns the id. One at the very end of the text is ignored, because it may be truncated.
-    fn finish(self) -> Value {
+    fn finish(self) -> Raw {
         self.id
     }
 }
@@ -167,8 +171,9 @@ mod tests {
             (br#"{"id": 12"#, json!(null)),
             (br#"[{"id": 1},"#, json!(null)),
             (b"}}]],", json!(null)),
+            (format!(r#"{{"id": {:1<300},"#, "").as_bytes(), json!(null)),
         ] {
-            assert_eq!(salvage_id(line), id, "{}", line.escape_ascii());
+            assert_eq!(json!(salvage_id(line)), id, "{}", line.escape_ascii());
         }
     }
 
@@ -181,17 +186,11 @@ mod tests {
         let mut reader = LineReader::new(input.as_bytes(), 4);
         let mut lines = Vec::new();
         while let Some(line) = reader.next().await.unwrap() {
-            lines.push(line);
+            lines.push(match line {
+                Line::Complete(bytes) => String::from_utf8(bytes).unwrap(),
+                Line::TooLong { id } => format!("too long: {id}"),
+            });
         }
-        let line = |text: &str| Line::Complete(text.into());
-        assert_eq!(
-            lines,
-            [
-                line("1234"),
-                Line::TooLong { id: json!(9) },
-                line(""),
-                line("last")
-            ]
-        );
+        assert_eq!(lines, ["1234", "too long: 9", "", "last"]);
     }
 }

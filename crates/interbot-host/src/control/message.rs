@@ -1,7 +1,7 @@
 //! The objects of the [JSON-RPC 2.0 specification](https://www.jsonrpc.org/specification).
 //!
-//! Parameters, results and events stay [`Raw`] text, because a `Value` would round the numbers in
-//! application values.
+//! Ids, parameters, results and events stay [`Raw`] text, because a `Value` would round their
+//! numbers.
 
 use std::collections::BTreeMap;
 
@@ -96,11 +96,16 @@ impl From<Error> for ErrorObject {
     }
 }
 
+/// Returns `true` if `json` is a string, a number or `null`.
+pub(super) fn is_id(json: &RawValue) -> bool {
+    !json.get().starts_with(['[', '{', 't', 'f'])
+}
+
 /// A well-formed request object (section 4).
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     /// `None` in a notification.
-    pub(super) id: Option<Value>,
+    pub(super) id: Option<Raw>,
     pub(super) method: String,
     /// The text of an object, or of an array that is not empty.
     pub(super) params: &'a str,
@@ -109,9 +114,12 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     /// Checks the shape of a request object. The error is the complete response.
     pub(super) fn parse(message: &'a RawValue) -> Result<Self, Response> {
-        let invalid = |id: &Option<Value>, message: &str| {
+        let invalid = |id: &Option<Raw>, message: &str| {
             let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
-            Err(response(id.as_ref().unwrap_or(&Value::Null), Err(error)))
+            Err(response(
+                id.as_deref().unwrap_or(RawValue::NULL),
+                Err(error),
+            ))
         };
         let Ok(mut members) = BTreeMap::<String, &RawValue>::deserialize(message) else {
             return invalid(&None, "a request must be an object");
@@ -119,14 +127,9 @@ impl<'a> Request<'a> {
 
         // The id comes first, so that the response to any other mistake can have it. The
         // specification permits a `null` id, which, unlike a missing one, gets a response.
-        // An array or an object is not parsed, because a `Value` can take 100 times its text.
-        let parse_id = |id: &RawValue| match id.get().starts_with(['[', '{']) {
-            true => None,
-            false => Value::deserialize(id).ok(),
-        };
-        let id = match members.remove("id").map(parse_id) {
+        let id = match members.remove("id") {
             None => None,
-            Some(Some(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
+            Some(id) if is_id(id) => Some(id.to_owned()),
             Some(_) => return invalid(&None, "`id` must be a number or a string"),
         };
 
@@ -164,7 +167,7 @@ pub(super) type Response = Versioned<ResponseMembers>;
 
 #[derive(Serialize)]
 pub(super) struct ResponseMembers {
-    id: Value,
+    id: Raw,
     #[serde(flatten)]
     outcome: Outcome,
 }
@@ -176,9 +179,9 @@ enum Outcome {
     Error(Box<ErrorObject>),
 }
 
-pub(super) fn response(id: &Value, result: Result<Raw, ErrorObject>) -> Response {
+pub(super) fn response(id: &RawValue, result: Result<Raw, ErrorObject>) -> Response {
     Versioned::new(ResponseMembers {
-        id: id.clone(),
+        id: id.to_owned(),
         outcome: result.map_or_else(|error| Outcome::Error(error.into()), Outcome::Result),
     })
 }
@@ -197,7 +200,8 @@ pub(super) enum Notification {
     /// An event of a subscription.
     Event {
         /// The `id` of the request that opened the subscription.
-        subscription: Value,
+        #[schemars(with = "Value")]
+        subscription: Raw,
         /// The event. The last one is `{"type": "ended"}`.
         #[schemars(with = "Value")]
         event: Raw,

@@ -235,7 +235,8 @@ fn decode<P: DeserializeOwned>(params: &str) -> Result<P, ErrorObject> {
 #[serde(deny_unknown_fields)]
 struct Cancel {
     /// The `id` of the request.
-    request: Value,
+    #[schemars(with = "Value")]
+    request: Raw,
 }
 
 /// Returns the OpenRPC document that describes all methods.

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use futures_util::StreamExt;
 use interbot::api::Error;
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::message::Raw;
 use super::methods::Replies;
@@ -27,10 +27,18 @@ struct Table {
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Key {
-    /// The JSON text of a request's id.
-    Id(String),
+    /// An id that is a string, without its escapes.
+    String(String),
+    /// The JSON text of any other id.
+    Json(String),
     /// The sequence number of a request without an id.
     Notification(u64),
+}
+
+impl Key {
+    fn of(id: &RawValue) -> Self {
+        serde_json::from_str(id.get()).map_or_else(|_| Self::Json(id.get().into()), Self::String)
+    }
 }
 
 struct Slot {
@@ -49,20 +57,20 @@ impl Slot {
 }
 
 impl OpenRequests {
-    pub(super) fn contains(&self, id: &Value) -> bool {
-        lock(&self.0).slots.contains_key(&Key::Id(id.to_string()))
+    pub(super) fn contains(&self, id: &RawValue) -> bool {
+        lock(&self.0).slots.contains_key(&Key::of(id))
     }
 
     /// Adds a request. Its id, if it has one, must not be in use.
     pub(super) fn insert(
         &self,
-        id: Option<&Value>,
+        id: Option<&RawValue>,
         replies: Replies,
         is_subscription: bool,
     ) -> OpenRequest {
         let mut table = lock(&self.0);
         let key = match id {
-            Some(id) => Key::Id(id.to_string()),
+            Some(id) => Key::of(id),
             None => {
                 table.notifications += 1;
                 Key::Notification(table.notifications)
@@ -83,8 +91,8 @@ impl OpenRequests {
     }
 
     /// Cancels the request with this id. An unknown id is ignored.
-    pub(super) fn cancel(&self, id: &Value) {
-        let slot = lock(&self.0).slots.get(&Key::Id(id.to_string())).cloned();
+    pub(super) fn cancel(&self, id: &RawValue) {
+        let slot = lock(&self.0).slots.get(&Key::of(id)).cloned();
         if let Some(slot) = slot {
             Slot::cancel(&slot);
         }
