@@ -80,7 +80,12 @@ fn failed_dial_of_an_onion_address_names_the_address_and_the_cause() {
     let (proxy, empty, down) = (SocksServer::start(), SocksServer::start(), free_address());
     let ann = create_onion("ann", "tcp://ann.onion:7700", &proxy);
     let invitation = ann.run("invite");
+    proxy.route("ann.onion", &down);
     for (option, cause) in [
+        (
+            format!("--proxy {}", proxy.url()),
+            format!("the proxy socks5://{} reports a nonstandard", proxy.address),
+        ),
         (
             String::new(),
             "an onion address can be dialled only through a Tor proxy".into(),

@@ -67,8 +67,11 @@ fn serve(mut client: TcpStream, routes: &Routes) -> io::Result<()> {
     let (name, _port) = (read_field(&mut client, 0)?, read(&mut client, 2)?);
     let target = routes.lock().unwrap().get(&name).cloned();
     let reply = |status| [5, status, 0, 1, 0, 0, 0, 0, 0, 0];
-    let Some(Ok(server)) = target.map(TcpStream::connect) else {
-        return client.write_all(&reply(4));
+    let server = match target.map(TcpStream::connect) {
+        Some(Ok(server)) => server,
+        // Tor's code for an onion service that is offline.
+        Some(Err(_)) => return client.write_all(&reply(0xf0)),
+        None => return client.write_all(&reply(4)),
     };
     client.write_all(&reply(0))?;
     let forward = |mut from: &TcpStream, mut to: &TcpStream| {

@@ -52,6 +52,11 @@ impl Proxy {
                     format!("the proxy {self} requires authentication")
                 }
                 Socks::InvalidResponseVersion => format!("{self} is not a SOCKS5 proxy"),
+                // tokio-socks gives this name to every reply code that RFC 1928 does not define.
+                Socks::UnknownAuthMethod => format!(
+                    "the proxy {self} reports a nonstandard error, as Tor does for an onion \
+                     service that it cannot reach"
+                ),
                 error => format!("the proxy {self} reports: {error}"),
             })
         })
