@@ -447,6 +447,7 @@ impl Builder {
             advertised,
             direct: Vec::new(),
             addresses: Vec::new(),
+            is_mobile: false,
         };
         network.refresh_addresses();
 
@@ -458,11 +459,12 @@ impl Builder {
         // Tell the other members that this bot accepts no links. A custom transport may accept
         // some, which cannot be seen here.
         if !has_custom_transports && !builtin.is_reachable {
-            options.capabilities = Capabilities::CLIENT_ONLY;
+            options.capabilities = options.capabilities.with(Capabilities::CLIENT_ONLY);
         }
         for change in self.configure {
             change(&mut options);
         }
+        network.is_mobile = options.capabilities.contains(Capabilities::MOBILE);
 
         // Open the node from the stored state, and hand the storage to its thread.
         let clock = Clock::start();

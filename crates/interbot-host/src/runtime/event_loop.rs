@@ -51,6 +51,8 @@ pub(super) struct Network {
     /// What the bot tells its peers, as of the last check: `advertised`, followed by the addresses
     /// of the transports.
     pub(super) addresses: Vec<String>,
+    /// `true` if the bot has the capability `MOBILE`.
+    pub(super) is_mobile: bool,
 }
 
 impl Network {
@@ -424,7 +426,9 @@ impl EventLoop {
                 let targets = addresses.into_iter().map(|candidate| {
                     let filter =
                         AddressFilter::for_dial(candidate.is_untrusted, listeners, advertised);
-                    DialTarget::new(peer, candidate.address, filter)
+                    let mut target = DialTarget::new(peer, candidate.address, filter);
+                    target.is_mobile = self.network.is_mobile;
+                    target
                 });
                 let dial = transport::dial(self.network.transports.clone(), targets.collect());
                 let task = self.dials.spawn(async move { (link, dial.await) });

@@ -141,6 +141,8 @@ pub struct DialTarget {
     pub address: String,
     /// The IP addresses that the transport may connect to.
     pub filter: AddressFilter,
+    /// `true` if the dialling bot has the capability `MOBILE`.
+    pub(crate) is_mobile: bool,
 }
 
 impl DialTarget {
@@ -151,6 +153,7 @@ impl DialTarget {
             peer,
             address,
             filter,
+            is_mobile: false,
         }
     }
 

@@ -24,7 +24,8 @@ const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// If a NAT router's public address changes, an idle connection is dead without either end knowing.
 /// The peer answers a keepalive probe with a reset, so the link is redialled before its own
-/// timeout. The time exceeds the interval of PINGs (L-42), so a healthy link is never probed.
+/// timeout. The time exceeds the interval of PINGs (L-42), so a healthy link is not probed,
+/// unless the peer is mobile, which a transport cannot know.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(22))
     .with_interval(Duration::from_secs(2));
@@ -148,6 +149,16 @@ impl Route {
         address: &Address,
         handshake: impl Fn(TcpStream) -> F,
     ) -> io::Result<Connection> {
+        let handshake = &handshake;
+        let handshake = |stream: TcpStream| async move {
+            // A mobile bot gets a PING only every 60 s (L-44). Probes would wake its radio in
+            // between, and close a link that has merely been out of coverage for a moment.
+            if !target.is_mobile {
+                SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+            }
+            handshake(stream).await
+        };
+
         match *self {
             Self::Proxy(ref proxy) => {
                 target.filter.check_unresolved(address)?;
@@ -155,7 +166,6 @@ impl Route {
             }
             Self::Direct(source) => {
                 let ips = target.resolve(&address.authority()).await?;
-                let handshake = &handshake;
                 let attempt = |ip| async move { handshake(connect(ip, source).await?).await };
                 race(ips.into_iter().map(attempt).collect()).await
             }
@@ -170,7 +180,6 @@ pub(super) async fn connect(ip: SocketAddr, source: Option<IpAddr>) -> io::Resul
     }
     let stream = socket.connect(ip).await?;
     stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     Ok(stream)
 }
 

@@ -134,3 +134,22 @@ async fn peers_show_the_transport_and_follow_the_path_of_a_connection() {
         (Some("pipe"), false)
     );
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn only_a_mobile_bot_dials_without_tcp_keepalive() {
+    use interbot::link::Capabilities;
+    // In the kernel's table of sockets, the timer 02 is the keepalive, and 00 is none.
+    for (capabilities, timer) in [(Capabilities::NONE, "02"), (Capabilities::MOBILE, "00")] {
+        let dirs = Dirs::new();
+        let ann = dirs.create("ann").await;
+        let mut options = interbot::Options::default();
+        options.capabilities = capabilities;
+        let _bob = join(dirs.client("bob").options(options).name("bob"), &ann).await;
+
+        let ann_address: interbot_host::Address = address(&ann).await.parse().unwrap();
+        let idle_link = format!(":{:04X} 01 00000000:00000000 {timer}:", ann_address.port());
+        let sockets = || std::fs::read_to_string("/proc/net/tcp").unwrap();
+        eventually(async || sockets().contains(&idle_link).then_some(())).await;
+    }
+}
