@@ -64,25 +64,20 @@ impl RelayClient {
         }
     }
 
-    pub(crate) fn resolver(&self) -> RelayResolver {
-        RelayResolver {
-            relay: self.address.clone(),
-            scope: self.scope,
-        }
+    /// Looks up the relay, and fails unless it is within the scope. iroh would not ask the resolver
+    /// about a host that is an IP address.
+    pub(crate) async fn resolve(&self) -> io::Result<RelayResolver> {
+        RelayResolver::new(self.address.clone(), self.scope).await
     }
 
-    /// Connects to the relay, if it is within the scope, is authentic, and admits `key`.
+    /// Connects to the relay, if it is authentic and admits `key`.
     ///
     /// A refusal by the relay has the kind [`io::ErrorKind::ConnectionAborted`].
-    pub(crate) async fn connect(&self, key: &SecretKey) -> io::Result<Client> {
+    pub(crate) async fn connect(&self, key: &SecretKey, dns: RelayResolver) -> io::Result<Client> {
         let connect = async {
-            // The resolver enforces the scope, but iroh does not call it if the host is an IP
-            // address. So it is called here first.
-            self.resolver().resolve().await?;
-
             let tls = trust_anchors(self.address.pin)
                 .client_config(iroh_relay::tls::default_provider())?;
-            let resolver = DnsResolver::custom(self.resolver());
+            let resolver = DnsResolver::custom(dns);
             let mut client =
                 ClientBuilder::new(self.url()?, key.clone(), resolver).tls_client_config(tls);
             if let Some(referral) = &self.referral {
@@ -96,7 +91,7 @@ impl RelayClient {
 
     /// Binds an endpoint that uses this relay and no other service. Call it only after
     /// [`connect`](Self::connect) has succeeded as a probe.
-    pub(crate) async fn bind(&self, key: &SecretKey) -> io::Result<Endpoint> {
+    pub(crate) async fn bind(&self, key: &SecretKey, dns: RelayResolver) -> io::Result<Endpoint> {
         let discovery = RelayQuicConfig::new(self.udp_port());
         let mut relay = RelayConfig::new(self.url()?, self.discovers_address.then_some(discovery));
         relay.auth_token = self.referral.map(Referral::to_token);
@@ -119,7 +114,7 @@ impl RelayClient {
             .alpns(alpns.into())
             .relay_mode(RelayMode::Custom(relay.into()))
             .ca_tls_config(trust_anchors(self.address.pin))
-            .dns_resolver(DnsResolver::custom(self.resolver()))
+            .dns_resolver(DnsResolver::custom(dns))
             // Another crate in the program may enable iroh's feature `portmapper`.
             .portmapper_config(PortmapperConfig::Disabled)
             .net_report_config(net_report)
@@ -138,10 +133,11 @@ impl RelayClient {
 ///
 /// # Errors
 ///
-/// Fails within 8 s, with a message for the bot's owner.
+/// Fails within 8 s of resolving the name, with a message for the bot's owner.
 pub async fn check_relay(address: &RelayAddress) -> io::Result<()> {
     let client = RelayClient::new(address.clone(), Scope::Trusted);
-    match client.connect(&SecretKey::generate()).await {
+    let resolver = client.resolve().await?;
+    match client.connect(&SecretKey::generate(), resolver).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => Ok(()),
         result => result.map(drop),
     }

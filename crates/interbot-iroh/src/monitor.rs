@@ -42,7 +42,7 @@ pub struct RelayReport {
 
 impl RelayMonitor {
     /// Returns the condition of each relay, after testing the UDP ports of those that work. Takes
-    /// up to 13 s. The result is empty if the bot has stopped.
+    /// up to 13 s, plus the time to resolve names. The result is empty if the bot has stopped.
     pub async fn check(&self) -> Vec<RelayReport> {
         let (served, tried) = {
             let Some(relays) = self.0.upgrade() else {
@@ -72,8 +72,7 @@ impl RelayMonitor {
 }
 
 async fn report(client: RelayClient, error: Option<String>) -> RelayReport {
-    let is_blocked =
-        error.is_none() && !matches!(timeout(UDP_TIMEOUT, probe_udp(&client)).await, Ok(Ok(())));
+    let is_blocked = error.is_none() && probe_udp(&client).await.is_err();
     RelayReport {
         blocked_udp_port: is_blocked.then(|| client.udp_port()),
         address: client.address,
@@ -104,8 +103,7 @@ async fn probe_udp(client: &RelayClient) -> io::Result<()> {
     };
 
     // `select_ok` panics without a future, but the resolver fails if it has no address.
-    let ips = client.resolver().resolve().await?.into_iter();
-    select_ok(ips.map(|ip| Box::pin(handshake(ip))))
-        .await
-        .map(drop)
+    let ips = client.resolve().await?.addresses().into_iter();
+    let first_success = select_ok(ips.map(|ip| Box::pin(handshake(ip))));
+    timeout(UDP_TIMEOUT, first_success).await?.map(drop)
 }

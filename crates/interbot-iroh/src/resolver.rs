@@ -2,13 +2,14 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::{Arc, Mutex};
 
 use interbot::address::is_public;
 use interbot_host::AddressFilter;
 use interbot_host::transport::BoxFuture;
 use iroh::dns::{BoxIter, DnsError, Resolver, TxtRecordData};
 
-use crate::RelayAddress;
+use crate::{RelayAddress, lock};
 
 type Lookup<T> = BoxFuture<'static, Result<BoxIter<T>, DnsError>>;
 
@@ -48,15 +49,35 @@ impl Scope {
 ///
 /// iroh resolves the name again for each connection. If the addresses were checked only in advance,
 /// a later lookup could return a forbidden one (DNS rebinding).
+///
+/// iroh waits only 3 s, while glibc loses 5 s to each dead name server. So a query gets the latest
+/// addresses at once, and renews them for the next one.
 #[derive(Clone, Debug)]
 pub(crate) struct RelayResolver {
-    pub(crate) relay: RelayAddress,
-    pub(crate) scope: Scope,
+    relay: RelayAddress,
+    scope: Scope,
+    latest: Arc<Mutex<Vec<IpAddr>>>,
 }
 
 impl RelayResolver {
-    /// Fails with [`io::ErrorKind::PermissionDenied`] if no address is within the scope.
-    pub(crate) async fn resolve(&self) -> io::Result<Vec<IpAddr>> {
+    /// Looks up the relay, for as long as the system takes. Fails with
+    /// [`io::ErrorKind::PermissionDenied`] if no address is within the scope.
+    pub(crate) async fn new(relay: RelayAddress, scope: Scope) -> io::Result<Self> {
+        let resolver = Self {
+            relay,
+            scope,
+            latest: Arc::default(),
+        };
+        resolver.clone().renew().await?;
+        Ok(resolver)
+    }
+
+    /// Returns at least one address.
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+        lock(&self.latest).clone()
+    }
+
+    async fn renew(self) -> io::Result<()> {
         let resolved = tokio::net::lookup_host((self.relay.host.as_str(), self.relay.port)).await?;
         let in_scope = resolved.filter(|it| self.scope > Scope::Public || is_public(it.ip()));
         let permitted = self.scope.filter().select(in_scope).map_err(|error| {
@@ -64,17 +85,14 @@ impl RelayResolver {
                            if you trust it, name it as this bot's relay";
             io::Error::new(error.kind(), message)
         })?;
-        Ok(permitted.iter().map(|it| it.ip().to_canonical()).collect())
+        *lock(&self.latest) = permitted.iter().map(|it| it.ip().to_canonical()).collect();
+        Ok(())
     }
 
     fn lookup<T: 'static>(&self, of_family: fn(IpAddr) -> Option<T>) -> Lookup<T> {
-        let resolver = self.clone();
-        Box::pin(async move {
-            match resolver.resolve().await {
-                Ok(all) => Ok(Box::new(all.into_iter().filter_map(of_family)) as BoxIter<T>),
-                Err(error) => Err(n0_error::AnyError::from(error).into()),
-            }
-        })
+        let addresses = self.addresses().into_iter().filter_map(of_family);
+        tokio::spawn(self.clone().renew());
+        Box::pin(async { Ok(Box::new(addresses) as BoxIter<T>) })
     }
 }
 
@@ -128,7 +146,7 @@ mod tests {
                     port: 1,
                     pin: None,
                 };
-                let result = RelayResolver { relay, scope }.resolve().await;
+                let result = RelayResolver::new(relay, scope).await;
                 assert_eq!(result.is_ok(), scope >= narrowest, "{host} in {scope:?}");
             }
         }

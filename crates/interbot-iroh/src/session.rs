@@ -210,8 +210,10 @@ impl SessionTask {
         let mut delay = Duration::ZERO;
         loop {
             let attempt = async {
-                drop(self.client.connect(&self.context.key).await?);
-                self.client.bind(&self.context.key).await
+                let key = &self.context.key;
+                let resolver = self.client.resolve().await?;
+                drop(self.client.connect(key, resolver.clone()).await?);
+                self.client.bind(key, resolver).await
             };
             match attempt.await {
                 Ok(endpoint) => return endpoint,

@@ -13,6 +13,7 @@ import itertools
 import json
 import os
 import subprocess
+from pathlib import Path
 
 INTERNET = ipaddress.ip_network("198.51.100.0/24")
 GATEWAY = INTERNET[1]
@@ -50,6 +51,13 @@ table ip recorder {{
 }}
 """
 
+# The queries are not recorded, and get no response.
+DEAD_NAME_SERVER_RULES = """
+insert rule ip recorder output ip daddr 127.0.0.53 return
+add chain ip recorder input { type filter hook input priority filter; }
+add rule ip recorder input ip daddr 127.0.0.53 drop
+"""
+
 
 class Namespace:
     """A network namespace, which is deleted when the test ends."""
@@ -77,10 +85,18 @@ class Namespace:
         self.run(f"ip address flush dev wan; ip address add {ip}/24 dev wan; ip link set wan up")
         self.run(f"ip route replace default via {gateway}")
 
-    def set_hosts_file(self, path):
-        """Makes later commands on this host see the file `path` as /etc/hosts."""
+    def set_etc_file(self, name, text):
+        """Makes later commands on this host see `text` in the file /etc/`name`."""
+        path = Path(f"{self.name}-{name}").absolute()
+        path.write_text(text)
         # `ip netns exec` gives each command a mount namespace of its own.
-        self.prefix += ["sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', path]
+        self.prefix += ["sh", "-c", f'mount --bind "$0" /etc/{name} && exec "$@"', str(path)]
+
+    def add_dead_name_server(self):
+        """Makes every lookup wait for a silent name server, for 10 s with glibc's defaults."""
+        self.set_etc_file("resolv.conf", "nameserver 127.0.0.53\n")
+        self.set_etc_file("nsswitch.conf", "hosts: dns files\n")
+        self.run("nft -f -", DEAD_NAME_SERVER_RULES)
 
     def destinations(self):
         """Returns the IP address and port of every TCP and UDP packet that this host has sent."""

@@ -183,10 +183,9 @@ def test_founder_behind_a_nat(network, standalone_relay):
     host, name = network.public_host("relay"), "relay.example.org"
     create_certificate(host, f"DNS:{name}")
     host.spawn(standalone_relay, f"{host.ip}:8443", "cert.pem", "key.pem").read_line()
-    Path("hosts").write_text(f"{host.ip} {name}\n")
     homes = network.home("alice"), network.home("bob")
     for home in homes:
-        home.set_hosts_file(os.path.abspath("hosts"))
+        home.set_etc_file("hosts", f"{host.ip} {name}\n")
 
     options = "--relay", f"iroh://{name}:8443"
     members = [alice := create("alice", homes[0], *options)]
@@ -197,6 +196,20 @@ def test_founder_behind_a_nat(network, standalone_relay):
     for bot in members:
         bot.stop()
     exchange([Bot(bot.name, bot.host, "run").serve() for bot in members])
+
+
+def test_relay_is_reached_despite_a_dead_name_server(network):
+    host, home = network.public_host("server"), network.home("alice")
+    for each in host, home:
+        each.set_etc_file("hosts", f"{host.ip} relay.example.org\n")
+    home.add_dead_name_server()
+
+    options = "--advertise", "relay.example.org:7700", "--serve-relay", "0.0.0.0:7701"
+    members = [create("server", host, *options)]
+    alice = join(members, "alice", home, "--transports", "iroh")
+    exchange(members)
+    report = execute(alice.name, "doctor", None).stdout
+    assert "relay.example.org" in report and "UDP to the relay" not in report, report
 
 
 def test_stop_while_dialling_logs_no_error(network, testbed):

@@ -28,7 +28,11 @@ async fn connect(
 ) -> Result<Client, String> {
     let mut client = RelayClient::new(relay.clone(), Scope::Trusted);
     client.referral = referral;
-    client.connect(key).await.map_err(|error| error.to_string())
+    let resolver = client.resolve().await.unwrap();
+    client
+        .connect(key, resolver)
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// Checks that `relay` refuses a new key for `reason`. A busy computer can cause other errors.

@@ -45,7 +45,9 @@ async fn bot_leaves_a_removed_operators_relay_despite_new_connections() {
     let rogue = rogue.transport(move |identity| serving(port).open(identity));
     let _rogue = rogue.start().await.unwrap();
     let client = RelayClient::new(relay, Scope::Trusted);
-    let endpoint = client.bind(&SecretKey::from_bytes(&[1; 32])).await.unwrap();
+    let key = SecretKey::from_bytes(&[1; 32]);
+    let resolver = client.resolve().await.unwrap();
+    let endpoint = client.bind(&key, resolver).await.unwrap();
     let id = iroh::EndpointId::from_bytes(ann.id().as_bytes()).unwrap();
     let connect = async || {
         let address = iroh::EndpointAddr::new(id).with_relay_url(client.url().unwrap());
