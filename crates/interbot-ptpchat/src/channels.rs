@@ -440,8 +440,13 @@ impl Ptpchat {
         let lists = channel.message_data(name, json!({"members": list(true), "left": list(false)}));
         let join = channel.message_data(name, json!({"stamp": channel.members[&self.local].stamp}));
 
+        // A node that has joined again may have a stamp that does not outrank its departure. It can
+        // correct that only if it sees the departure in a list (PT-13).
+        let has_departures = channel.members.values().any(|member| !member.is_joined);
+        let needs_list = has_departures || !channel.reachable_members(&self.local).is_empty();
+
         // The list of a closed channel goes only to known members, so a JOIN has to find the rest.
-        let floods_join = channel.is_closed || channel.reachable_members(&self.local).is_empty();
+        let floods_join = channel.is_closed || !needs_list;
         for to in channel.recipients(&self.local) {
             if to.is_none() && floods_join {
                 self.send_signed("JOIN", None, join.clone());

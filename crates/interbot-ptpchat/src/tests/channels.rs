@@ -38,6 +38,23 @@ fn concurrent_channel_joins_converge_to_one_member_list() {
 }
 
 #[test]
+fn one_of_two_members_can_join_again_with_the_stamp_of_its_departure() {
+    let mut net = ChatNetwork::line(2, ChatTransport::Tcp, 1, 0);
+    for index in 0..2 {
+        net.with_node(index, |node, now| node.join(now, "tea", false))
+            .unwrap();
+    }
+    net.run(10_000);
+
+    net.with_node(1, |node, now| node.leave(now, "tea"))
+        .unwrap();
+    net.with_node(1, |node, now| node.join(now, "tea", false))
+        .unwrap();
+    net.run(5_000);
+    assert_eq!([0, 1].map(|index| net.members(index, "tea")), [[0, 1]; 2]);
+}
+
+#[test]
 fn text_is_queued_for_all_members_or_for_none() {
     let mut net = ChatNetwork::line(4, ChatTransport::Udp, 1, 0);
     for index in 0..4 {
