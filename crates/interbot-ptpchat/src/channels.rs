@@ -28,8 +28,8 @@ use crate::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
 /// them fits into 8,192 bytes.
 pub(super) const MAX_MEMBERS: usize = 48;
 /// Number of encryption keys kept per channel member. Messages encrypted under an earlier key may
-/// still be in transit.
-const MAX_KEYS_PER_MEMBER: usize = 3;
+/// still be in transit, and each member that comes or goes meanwhile causes a new key.
+const MAX_KEYS_PER_MEMBER: usize = 16;
 /// Maximum number of cached certificates. If it is exceeded, the cache is cleared.
 const MAX_CERTIFICATES: usize = 2_048;
 /// Minimum and maximum interval in milliseconds between announcements of an unchanged channel
@@ -83,17 +83,19 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Stores the member's newest key. A replayed older one is ignored (PT-21).
+    /// Stores a key of the member, even if a later one has overtaken it (PT-21).
     fn add_key(&mut self, key: ChannelKey) {
-        if self
+        let search = self
             .keys
-            .back()
-            .is_some_and(|newest| newest.created >= key.created)
-        {
+            .binary_search_by_key(&key.created, |stored| stored.created);
+        let Err(index) = search else { return };
+
+        // This may be the replay of a key that was dropped, along with its record of shown texts.
+        if index == 0 && !self.keys.is_empty() {
             return;
         }
 
-        self.keys.push_back(key);
+        self.keys.insert(index, key);
         if self.keys.len() > MAX_KEYS_PER_MEMBER {
             self.keys.pop_front();
         }
@@ -653,7 +655,7 @@ impl Ptpchat {
 
                 if is_closed {
                     let aad = associated_data(id, from, &time);
-                    let mut keys = member.keys.iter_mut();
+                    let mut keys = member.keys.iter_mut().rev();
                     let Some((opened, key)) =
                         keys.find_map(|key| Some((key.open(&text, &aad)?, key)))
                     else {

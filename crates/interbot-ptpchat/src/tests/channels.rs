@@ -141,6 +141,57 @@ fn members_only_channel_keys_are_rotated_when_member_leaves() {
 }
 
 #[test]
+fn text_arrives_although_later_keys_overtake_its_key() {
+    let mut net = ChatNetwork::new(7, ChatTransport::Udp, 1, 0);
+    for index in 0..7 {
+        if index > 0 {
+            net.with_node(index, |node, now| node.dial(now, address(0)));
+        }
+        net.with_node(index, |node, now| node.join(now, "tea", true))
+            .unwrap();
+    }
+    net.run_and_admit(10_000);
+
+    // A departure causes a new key. Node 1 misses the first transmission of it, and of the text.
+    net.blocked.insert((0, 1));
+    net.with_node(2, |node, now| node.leave(now, "tea"))
+        .unwrap();
+    net.run(100);
+    net.with_node(0, |node, now| node.send_text(now, "tea", "late"))
+        .unwrap();
+    net.blocked.clear();
+
+    for index in 3..7 {
+        net.with_node(index, |node, now| node.leave(now, "tea"))
+            .unwrap();
+    }
+    net.run(5_000);
+    assert_eq!(net.received_texts(1), ["node1: late"]);
+}
+
+#[test]
+fn only_the_latest_keys_are_kept_and_a_dropped_one_cannot_be_replayed() {
+    let mut net = three_members(ChatTransport::Udp, true, 1);
+    let [ann, bob] = [0, 1].map(|index| net.nodes[index].local_node().clone());
+    for number in 0..20 {
+        net.with_node(0, |node, now| {
+            node.send_text(now, "tea", &number.to_string()).unwrap();
+            let channel = node.channels.get_mut("tea").unwrap();
+            channel.prepare_key_for(&bob, &mut node.random, now);
+            node.handle_timeout(now);
+        });
+        net.run(200);
+    }
+    assert_eq!(net.nodes[1].channels["tea"].members[&ann].keys.len(), 16);
+
+    net.nodes[1].seen.clear();
+    for (_, bytes) in net.sent.clone().iter().filter(|(from, _)| *from == 0) {
+        net.with_node(1, |node, now| node.handle_datagram(now, address(0), bytes));
+    }
+    assert_eq!(net.received_texts(1).len(), 20);
+}
+
+#[test]
 fn new_or_restarted_member_gets_no_key_for_earlier_texts() {
     for is_restart in [false, true] {
         let mut net = three_members(ChatTransport::Tcp, true, 1);
