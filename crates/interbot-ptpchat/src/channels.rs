@@ -354,8 +354,8 @@ impl Ptpchat {
             copies.push((node, id));
         }
 
-        for (_, id) in &copies {
-            self.mark_seen((self.local.id, *id, None));
+        for (to, id) in &copies {
+            self.remember_copy(to.clone(), *id);
         }
         self.run_timers();
         Ok(copies)

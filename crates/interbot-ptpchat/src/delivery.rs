@@ -30,6 +30,11 @@ const MAX_TRANSMISSIONS_PER_CALL: usize = 512;
 const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
 /// Maximum number of recently seen messages that are remembered in order to drop duplicates.
 const MAX_SEEN: usize = 4_096;
+/// How many of the latest copies of this node's texts are remembered whatever their age, because a
+/// node that was suspended reports a loss late.
+const MIN_SENT_COPIES: usize = 4_096;
+/// How long any further copies are remembered: a TTL for the text, one for its NACK, and a spare.
+const SENT_COPY_LIFETIME: Duration = Duration::from_secs(3 * MAX_TTL as u64);
 /// How long to wait for the next hop to acknowledge a message's first transmission. The timeout
 /// doubles with each retransmission on the same route.
 const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -45,6 +50,13 @@ const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The key by which duplicate messages are detected: the originator's id and the message id. For a
 /// message that this node only forwards, it also includes the previous hop and the TTL.
 pub(super) type SeenMessage = (Guid, Guid, Option<(SocketAddr, u8)>);
+
+/// A copy of one of this node's texts, whose loss may have to be reported.
+pub(super) struct SentCopy {
+    id: Guid,
+    to: ChatNode,
+    sent_at: Instant,
+}
 
 /// A message that the next hop has not acknowledged yet.
 pub(super) struct InFlight {
@@ -262,7 +274,7 @@ impl Ptpchat {
     }
 
     /// Adds a message to the duplicate filter, and evicts the oldest entry if it is full (PT-11).
-    pub(super) fn mark_seen(&mut self, key: SeenMessage) {
+    fn mark_seen(&mut self, key: SeenMessage) {
         self.seen.push_back(key);
         if self.seen.len() > MAX_SEEN {
             self.seen.pop_front();
@@ -282,7 +294,8 @@ impl Ptpchat {
                 let id = message
                     .acked_id()
                     .ok_or(MessageError::InvalidField("msg_id"))?;
-                self.report_undelivered(message.required_field("recipient_id", parse_node)?, id);
+                message.required_field("recipient_id", parse_node)?;
+                self.report_undelivered(id);
             }
             "GETCERTIFICATE" => {
                 let certificate = to_base64(&self.keys.certificate.bytes);
@@ -481,18 +494,28 @@ impl Ptpchat {
                 queued.charged_to = source;
             }
         } else if verb == "MESSAGE" {
-            self.report_undelivered(to, id);
+            self.report_undelivered(id);
         }
+    }
+
+    /// Remembers a copy of a text that this node has queued, and forgets outdated ones (PT-10).
+    pub(super) fn remember_copy(&mut self, to: ChatNode, id: Guid) {
+        let sent_at = self.now.instant;
+        while self.sent_copies.len() >= MIN_SENT_COPIES
+            && sent_at.since(self.sent_copies[0].sent_at) > SENT_COPY_LIFETIME
+        {
+            self.sent_copies.pop_front();
+        }
+        self.sent_copies.push_back(SentCopy { id, to, sent_at });
     }
 
     /// Emits [`PtpchatEvent::Undelivered`] for a chat message that this node sent, at most once.
     ///
     /// Retransmission can create several copies of a text, each of which may cause a NACK.
-    fn report_undelivered(&mut self, to: ChatNode, id: Guid) {
-        let local = self.local.id;
-        if let Some(index) = self.seen.iter().position(|seen| *seen == (local, id, None)) {
-            self.seen.remove(index);
-            self.notify(PtpchatEvent::Undelivered(to, id));
+    fn report_undelivered(&mut self, id: Guid) {
+        let index = self.sent_copies.iter().position(|copy| copy.id == id);
+        if let Some(copy) = index.and_then(|index| self.sent_copies.remove(index)) {
+            self.notify(PtpchatEvent::Undelivered(copy.to, id));
         }
     }
 }

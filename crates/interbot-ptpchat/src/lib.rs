@@ -95,7 +95,7 @@ use interbot::{Identity, Instant, Now};
 use crate::admission::JoinRequest;
 pub use crate::attachment::{Attachment, MAX_ATTACHMENT_BYTES, MAX_ATTACHMENTS};
 use crate::channels::Channel;
-use crate::delivery::{InFlight, SeenMessage};
+use crate::delivery::{InFlight, SeenMessage, SentCopy};
 use crate::directory::ChannelDirectory;
 pub use crate::directory::ChannelSummary;
 pub use crate::ids::{ChatNode, Guid};
@@ -279,6 +279,8 @@ pub struct Ptpchat {
     last_routing: Instant,
     in_flight: Vec<InFlight>,
     seen: VecDeque<SeenMessage>,
+    /// The recent copies of this node's texts that were not reported as undelivered, oldest first.
+    sent_copies: VecDeque<SentCopy>,
     /// The certificate cache. For each node it holds the certificate, or the time of the pending
     /// request for it.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
@@ -319,6 +321,7 @@ impl Ptpchat {
             last_routing: now.instant,
             in_flight: Vec::new(),
             seen: VecDeque::new(),
+            sent_copies: VecDeque::new(),
             certificates: BTreeMap::new(),
             channels: BTreeMap::new(),
             join_requests: VecDeque::new(),

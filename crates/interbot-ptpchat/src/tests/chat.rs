@@ -165,6 +165,29 @@ fn text_without_route_is_reported_as_undelivered_at_once() {
 }
 
 #[test]
+fn text_that_expires_at_a_relay_is_reported_by_name_whatever_arrives_meanwhile() {
+    let mut net = ChatNetwork::line(3, ChatTransport::Udp, 1, 0);
+    for index in [0, 2] {
+        net.with_node(index, |node, now| node.join(now, "tea", false))
+            .unwrap();
+    }
+    net.run(10_000);
+
+    net.blocked.insert((1, 2));
+    net.with_node(0, |node, now| node.send_text(now, "tea", "hello?"))
+        .unwrap();
+    // Other traffic displaces everything from the duplicate filter.
+    net.nodes[0].seen.clear();
+    net.run(40_000);
+
+    let names = net.events[0].iter().filter_map(|event| match event {
+        PtpchatEvent::Undelivered(to, _) => Some(&*to.name),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(names), ["node3"]);
+}
+
+#[test]
 fn announced_channel_is_listed_until_its_announcements_end() {
     let mut net = ChatNetwork::line(3, ChatTransport::Udp, 1, 0);
     for (index, name) in [(0, "milk"), (1, "tea"), (2, "tea")] {

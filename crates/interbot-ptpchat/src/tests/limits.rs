@@ -224,6 +224,20 @@ fn node_forwards_only_what_it_would_accept() {
 }
 
 #[test]
+fn copy_of_a_text_is_forgotten_only_if_it_is_old_and_not_among_the_latest() {
+    let mut node = node(1, ChatTransport::Udp, at(0));
+    let to = node.local_node().clone();
+    for (ms, copies, remembered) in [(0, 5_000, 5_000), (96_000, 1, 5_001), (97_000, 1, 4_096)] {
+        node.handle_timeout(at(ms));
+        for _ in 0..copies {
+            let id = node.new_id();
+            node.remember_copy(to.clone(), id);
+        }
+        assert_eq!(node.sent_copies.len(), remembered);
+    }
+}
+
+#[test]
 fn former_neighbours_share_one_queue() {
     let mut victim = Victim::new(ChatTransport::Tcp, 1);
     for neighbour in 1..12 {
