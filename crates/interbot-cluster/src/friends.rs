@@ -736,7 +736,7 @@ impl Cluster {
         self.handle_segment(from, Path::Routed, segment);
     }
 
-    /// Delivers a friend's text if it is the next one on `path`, and acknowledges it.
+    /// Delivers and acknowledges the texts on `path` that are in order once `segment` has arrived.
     pub(super) fn handle_segment(&mut self, friend: BotId, path: Path, segment: Segment) {
         let now = self.now.instant;
         let Some(stream) = self.stream(&friend, path) else {
@@ -746,18 +746,20 @@ impl Cluster {
 
         let was_waiting = stream.is_waiting();
         let verdict = stream.receive(now, &segment);
+        let has_texts = matches!(verdict, Verdict::Deliver(_));
         let is_last_confirmed = was_waiting && !stream.is_waiting();
         let acknowledgement = stream.acknowledgement();
 
         // Both friends count the idle time from a text's arrival, which an outage can delay.
         // Otherwise the recipient would go on using a session that the sender has ended.
-        if path == Path::Routed && (verdict == Verdict::Deliver || is_last_confirmed) {
+        if path == Path::Routed && (has_texts || is_last_confirmed) {
             self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
         }
 
-        if verdict == Verdict::Deliver && !segment.text.is_empty() {
-            let text = segment.text;
-            self.notify(ClusterEvent::Text { friend, text });
+        if let Verdict::Deliver(texts) = &verdict {
+            for text in texts.iter().filter(|text| !text.is_empty()).cloned() {
+                self.notify(ClusterEvent::Text { friend, text });
+            }
         }
 
         if verdict != Verdict::Ignore {

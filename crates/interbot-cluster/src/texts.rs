@@ -3,7 +3,8 @@
 //! Each direct link and each routed session has its own [`TextStream`]. A text never moves to
 //! another stream, because the friend may have restarted and would then accept it a second time.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -33,14 +34,14 @@ pub(super) struct Segment {
 /// What to do with a received [`Segment`].
 #[derive(Debug, PartialEq)]
 pub(super) enum Verdict {
-    /// Deliver the text, and acknowledge it.
-    Deliver,
+    /// Deliver these texts in order, and acknowledge them.
+    Deliver(Vec<Bytes>),
     /// The friend has missed an acknowledgement, so send another.
     Acknowledge,
     Ignore,
 }
 
-/// Both directions of the texts on one path, with go-back-N retransmission.
+/// Both directions of the texts on one path, with retransmission and reordering.
 #[derive(Debug, Default)]
 pub(super) struct TextStream {
     /// The number of the last text that the friend has acknowledged.
@@ -51,6 +52,9 @@ pub(super) struct TextStream {
     waiting_since: Option<Instant>,
     /// The number of the last text that this bot has accepted.
     accepted: u32,
+    /// The texts that wait for an earlier one, by number. They are kept because the rate limit of
+    /// G-18 leaves a busy sender no room to repeat all that follow a lost text.
+    early: BTreeMap<u32, Bytes>,
     ack_repeated_at: Option<Instant>,
 }
 
@@ -80,9 +84,17 @@ impl TextStream {
             self.waiting_since = (!self.unconfirmed.is_empty()).then_some(now);
         }
 
-        if self.accepted.checked_add(1) == Some(segment.number) {
-            self.accepted = segment.number;
-            return Verdict::Deliver;
+        let distance = segment.number.saturating_sub(self.accepted) as usize;
+        if (1..=MAX_UNCONFIRMED_TEXTS).contains(&distance) {
+            self.early.insert(segment.number, segment.text.clone());
+        }
+        if distance == 1 {
+            let mut texts = Vec::new();
+            while let Some(text) = self.early.remove(&self.accepted.wrapping_add(1)) {
+                self.accepted += 1;
+                texts.push(text);
+            }
+            return Verdict::Deliver(texts);
         }
 
         let is_duplicate = (1..=self.accepted).contains(&segment.number);

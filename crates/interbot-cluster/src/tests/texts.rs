@@ -10,6 +10,7 @@ use super::SECOND;
 use super::friends::{befriend, call, is_connected, new_network, received_texts, send_text};
 use super::harness::{ClusterNetwork, Frame, message_number};
 use crate::links::LinkPurpose;
+use crate::texts::{Segment, TextStream};
 use crate::{ClusterError, ClusterEvent, MAX_TEXT_LEN, MAX_UNCONFIRMED_TEXTS, MAX_UNSENT_TEXTS};
 
 const SEALED: u8 = 92;
@@ -240,6 +241,34 @@ fn routed_texts_arrive_once_and_in_order_despite_loss() {
         assert_eq!(received(&net, writer.friend), writer.sent);
         assert!(reported(&net, writer.bot).is_empty());
     }
+}
+
+#[test]
+fn routed_texts_near_the_rate_limit_catch_up_after_a_loss() {
+    let (mut net, ann, bob) = connected_friends(false);
+    let texts: Vec<String> = (0..120).map(|number| number.to_string()).collect();
+    for text in &texts {
+        let lost_percent = if text == "30" { 100 } else { 0 };
+        disturb_sealed(&mut net, ann, lost_percent, 0);
+        send_text(&mut net, ann, bob, text.as_bytes());
+        net.run_for(1_100 * MILLISECOND);
+    }
+    assert_eq!(received(&net, bob), texts);
+}
+
+#[test]
+fn early_texts_are_kept_only_within_the_senders_window() {
+    let mut stream = TextStream::default();
+    for number in (1..1_000).rev() {
+        let segment = Segment {
+            acknowledged: 0,
+            number,
+            text: "x".into(),
+        };
+        stream.receive(interbot::Instant::ZERO, &segment);
+    }
+    let accepted = stream.acknowledgement().acknowledged;
+    assert_eq!(accepted as usize, MAX_UNCONFIRMED_TEXTS);
 }
 
 #[test]
