@@ -105,6 +105,7 @@ impl Cluster {
         } else if peer == membership.signed.directory.controller {
             membership.pending_round = Some(round);
             self.acknowledge_round();
+            self.report_new_port(link);
         } else {
             debug!(%peer, "dropping RENEW from a member that is not the controller");
         }

@@ -596,6 +596,14 @@ impl Cluster {
                 ..
             } if is_from_controller => self.reject_applicant(applicant),
             M::Directory(directory) => self.handle_directory(link, *directory)?,
+            M::Join { port, .. } if self.is_controller() => {
+                // G-29: each new port costs every member a storage write.
+                if self.take_receive_token(link)
+                    && let Some(link_state) = self.links.get_mut(&link)
+                {
+                    link_state.address.set_port(port);
+                }
+            }
 
             // Traffic from and to the rest of the network.
             M::Controllers(controllers) if is_from_controller => {

@@ -92,7 +92,7 @@ pub(super) struct ClusterLink {
     pub(super) purpose: LinkPurpose,
     pub(super) is_dialled: bool,
     pub(super) is_open: bool,
-    /// The peer's listening address if it is known, and otherwise its source address.
+    /// The dialled address, or the peer's IP address with the port that it has reported, or else 0.
     pub(super) address: SocketAddr,
     /// Rate limiter for the peer's messages that this bot would forward to the rest of the network.
     pub(super) receive_limit: TokenBucket,
@@ -113,17 +113,15 @@ impl Cluster {
     /// Returns the close code with which the host must refuse the connection.
     pub fn handle_incoming(&mut self, now: Now, incoming: &Incoming) -> Result<LinkId, CloseCode> {
         self.advance_clock(now);
-        let (purpose, port) = self.authorize(incoming).inspect_err(|code| {
+        let purpose = self.authorize(incoming).inspect_err(|code| {
             debug!(peer = %incoming.key, ?code, "refusing inbound link");
         })?;
         self.resolve_duplicate(incoming.key, purpose, false)?;
 
-        let link = self.add_link(
-            incoming.key,
-            purpose,
-            SocketAddr::new(incoming.ip, port),
-            false,
-        );
+        // G-1: credentials of 2 bytes are a controller's listening port. Any other is unknown.
+        let port = incoming.credentials[..].try_into().unwrap_or([0; 2]);
+        let address = SocketAddr::new(incoming.ip, u16::from_be_bytes(port));
+        let link = self.add_link(incoming.key, purpose, address, false);
         self.open_link(link, incoming.round_trip);
 
         // G-1: credentials of 64 bytes are an arrival signature.
@@ -158,37 +156,35 @@ impl Cluster {
         self.drive();
     }
 
-    /// Decides whether to accept an inbound link. Returns the link's purpose, and the peer's
-    /// listening port or 0 if the port is unknown (G-1).
+    /// Decides whether to accept an inbound link. Returns the link's purpose (G-1).
     ///
     /// Depending on the purpose, the peer's handshake credentials are a controller's listening
     /// port, a one-time password, a joining bot's signature, or empty.
-    fn authorize(&mut self, incoming: &Incoming) -> Result<(LinkPurpose, u16), CloseCode> {
+    fn authorize(&mut self, incoming: &Incoming) -> Result<LinkPurpose, CloseCode> {
         let Incoming {
             key,
             ip,
             credentials,
             ..
         } = incoming;
-        let port = credentials[..].try_into().ok().map(u16::from_be_bytes);
-        let (purpose, max, max_per_prefix) = match port {
-            Some(_) if self.is_relay() => (
+        let (purpose, max, max_per_prefix) = match credentials.len() {
+            2 if self.is_relay() => (
                 LinkPurpose::Controller,
                 MAX_CLUSTERS,
                 MAX_CLUSTERS_PER_PREFIX,
             ),
-            Some(_) if self.is_controller() => (
+            2 if self.is_controller() => (
                 LinkPurpose::Controller,
                 MAX_CONTROLLER_LINKS,
                 MAX_PER_PREFIX,
             ),
-            Some(_) => return Err(CloseCode::UnknownMember),
-            None if self.is_relay() => return self.authorize_join_request(*ip),
-            None if credentials.len() == 16 => match self.authorize_by_password(incoming)? {
+            2 => return Err(CloseCode::UnknownMember),
+            _ if self.is_relay() => return self.authorize_join_request(*ip),
+            16 => match self.authorize_by_password(incoming)? {
                 LinkPurpose::Voter => (LinkPurpose::Voter, MAX_BALLOTS, MAX_PER_PREFIX),
-                purpose => return Ok((purpose, 0)),
+                purpose => return Ok(purpose),
             },
-            None => return self.authorize_cluster_link(incoming),
+            _ => return self.authorize_cluster_link(incoming),
         };
 
         let same_purpose = || {
@@ -203,7 +199,7 @@ impl Cluster {
         });
         let has_capacity = same_purpose().count() < max && same_prefix.count() < max_per_prefix;
         if has_capacity {
-            Ok((purpose, port.unwrap_or(0)))
+            Ok(purpose)
         } else {
             Err(CloseCode::Full)
         }
@@ -214,7 +210,7 @@ impl Cluster {
     ///
     /// The limits count recently accepted connections rather than open links, so a few addresses
     /// cannot crowd out other joining bots by reconnecting quickly.
-    fn authorize_join_request(&mut self, ip: IpAddr) -> Result<(LinkPurpose, u16), CloseCode> {
+    fn authorize_join_request(&mut self, ip: IpAddr) -> Result<LinkPurpose, CloseCode> {
         let now = self.now.instant;
         self.recent_applicants
             .retain(|(arrived_at, _)| now.since(*arrived_at) < SHORT_LINK_TIMEOUT);
@@ -231,7 +227,7 @@ impl Cluster {
         }
 
         self.recent_applicants.push((now, ip));
-        Ok((LinkPurpose::JoinRequest, 0))
+        Ok(LinkPurpose::JoinRequest)
     }
 
     /// Decides whether to accept an inbound link from a member of this cluster, or from a bot that
@@ -244,10 +240,10 @@ impl Cluster {
             credentials,
             ..
         }: &Incoming,
-    ) -> Result<(LinkPurpose, u16), CloseCode> {
+    ) -> Result<LinkPurpose, CloseCode> {
         let membership = self.membership.as_ref().ok_or(CloseCode::UnknownMember)?;
-        if let Some(member) = membership.signed.directory.get(key) {
-            return Ok((LinkPurpose::Member, member.address.port()));
+        if membership.signed.directory.get(key).is_some() {
+            return Ok(LinkPurpose::Member);
         }
 
         let expected = membership
@@ -259,7 +255,7 @@ impl Cluster {
         let is_valid = address_matches
             && self.verify_arrival(key, &membership.signed.directory.controller, credentials);
         if is_valid {
-            Ok((LinkPurpose::Applicant, 0))
+            Ok(LinkPurpose::Applicant)
         } else {
             Err(CloseCode::UnknownMember)
         }

@@ -7,7 +7,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use interbot::address::is_public;
@@ -336,38 +336,55 @@ impl Cluster {
         let others = self
             .links
             .values()
-            .filter(|link_state| {
-                self.config.checks_addresses
-                    && link_state.purpose == LinkPurpose::Member
-                    && link_state.is_open
-                    && !link_state.is_dialled
-            })
-            .filter_map(|link_state| {
-                let port = directory.get(&link_state.peer)?.address.port();
-                let ip = link_state.address.ip().to_canonical();
-                Some((link_state.peer, SocketAddr::new(ip, port)))
-            });
+            .filter(|link_state| link_state.purpose == LinkPurpose::Member)
+            .filter(|link_state| link_state.is_open && !link_state.is_dialled)
+            .map(|link_state| (link_state.peer, link_state.address));
 
-        own.into_iter().chain(others).find_map(|(key, address)| {
+        own.into_iter().chain(others).find_map(|(key, observed)| {
             let member = directory.get(&key)?;
+            let mut address = member.address;
 
-            // An observer on the same computer may see an address that no other computer can dial.
-            if address.ip().is_loopback() && !member.address.ip().is_loopback() {
-                return None;
+            let ip = observed.ip().to_canonical();
+            if ip != address.ip() && self.accepts_new_ip(directory, member, ip) {
+                address.set_ip(ip);
+            }
+            if observed.port() != 0 {
+                address.set_port(observed.port());
             }
 
-            // An observer in the same private network sees an address that the others cannot dial.
-            // A sole member takes it anyway, as it would when creating a cluster.
-            let is_usable = is_public(address.ip())
-                || !is_public(member.address.ip())
-                || directory.members.len() == 1;
-            let has_moved =
-                address != member.address && is_usable && self.prefix_has_room(&key, address.ip());
-            has_moved.then(|| ClusterMember {
+            (address != member.address).then(|| ClusterMember {
                 address,
                 ..member.clone()
             })
         })
+    }
+
+    /// Returns `true` if `ip`, at which `member` was observed, may replace its listed IP address.
+    fn accepts_new_ip(&self, directory: &Directory, member: &ClusterMember, ip: IpAddr) -> bool {
+        if member.key != self.own_id && !self.config.checks_addresses {
+            return false;
+        }
+
+        // An observer on the same computer may see an address that no other computer can dial.
+        if ip.is_loopback() && !member.address.ip().is_loopback() {
+            return false;
+        }
+
+        // An observer in the same private network sees an address that the others cannot dial.
+        // A sole member takes it anyway, as it would when creating a cluster.
+        let is_usable =
+            is_public(ip) || !is_public(member.address.ip()) || directory.members.len() == 1;
+        is_usable && self.prefix_has_room(&member.key, ip)
+    }
+
+    /// Tells the controller on `link` this bot's port if the directory lists another (G-29).
+    pub(super) fn report_new_port(&mut self, link: LinkId) {
+        let port = self.config.port;
+        if self.address.is_some_and(|listed| listed.port() != port) {
+            let name = self.config.name.clone();
+            let nonce = [0; 16];
+            self.send(link, &ClusterMessage::Join { port, name, nonce });
+        }
     }
 
     /// Signs and adopts a new member list, which is sent to the members once it is durable.

@@ -123,7 +123,7 @@ pub(super) struct Applicant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClusterMessage {
     /// A new bot's request to the bootstrap relay to be referred to a cluster. `port` is the new
-    /// bot's listening port.
+    /// bot's listening port. A member sends this to its controller to report a new port (G-29).
     Join {
         port: u16,
         name: String,

@@ -700,6 +700,37 @@ fn looked_up_public_key_is_accepted_only_if_cluster_majority_confirms_it() {
 }
 
 #[test]
+fn member_that_restarts_with_another_port_can_be_looked_up_and_look_up() {
+    // The controller, the backup, and an ordinary member with and without its stored state.
+    for (position, is_wiped) in [(0, false), (1, false), (5, false), (5, true)] {
+        for checks_addresses in [true, false] {
+            let mut net = ClusterNetwork::new(30 * SECOND);
+            let members = net.add_members(6);
+            let moved = members[position];
+            let other = members[4];
+            for &bot in &members {
+                net.bots[bot].config.checks_addresses = checks_addresses;
+                net.cluster_mut(bot).config.checks_addresses = checks_addresses;
+            }
+
+            net.crash(moved);
+            if is_wiped {
+                net.env.disk_mut(moved).items.clear();
+            }
+            net.bots[moved].config.port = 7701;
+            net.start(moved);
+            net.join(moved);
+            net.run_for(20 * SECOND);
+
+            for (requester, subject) in [(other, moved), (moved, other)] {
+                let result = look_up(&mut net, requester, subject);
+                assert_eq!(result, (Some(net.id(subject)), (5, 6)), "{position}");
+            }
+        }
+    }
+}
+
+#[test]
 fn public_key_lookup_of_offline_member_gets_no_votes() {
     let (mut net, ann, bob) = new_network();
     let handle = net
