@@ -2,11 +2,13 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::link::CloseCode;
+use interbot::macros::redacted_debug;
 use interbot::{BotId, CommunityId, LinkId};
 
 /// The configuration of one bot in a cluster network.
@@ -65,7 +67,7 @@ impl ClusterConfig {
 }
 
 /// An inbound connection whose peer has authenticated its public key in the handshake.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Incoming {
     /// The peer's authenticated key.
     pub key: BotId,
@@ -78,9 +80,11 @@ pub struct Incoming {
     pub round_trip: Duration,
 }
 
+redacted_debug!(Incoming: key, ip, round_trip);
+
 /// An action for the host to perform. The enum is exhaustive, because a host must handle every
 /// variant.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum ClusterAction {
     /// Send a message on a link.
     Send {
@@ -122,6 +126,26 @@ pub enum ClusterAction {
     },
     /// Deliver an event to the application.
     Notify(ClusterEvent),
+}
+
+/// Omits credentials and the content of messages, which can both hold a one-time password.
+impl fmt::Debug for ClusterAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Send { link, bytes } => write!(f, "Send({link:?}, {} bytes)", bytes.len()),
+            Self::Dial {
+                link,
+                peer,
+                address,
+                ..
+            } => write!(f, "Dial({link:?}, {peer:?}, {address})"),
+            Self::Close { link, code } => write!(f, "Close({link:?}, {code:?})"),
+            Self::Persist { write, key, value } => {
+                write!(f, "Persist({write}, {key:?}, {value:?})")
+            }
+            Self::Notify(event) => write!(f, "Notify({event:?})"),
+        }
+    }
 }
 
 /// An event for the application: a change in cluster membership, the result of a public key lookup,

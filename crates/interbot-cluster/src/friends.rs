@@ -113,7 +113,8 @@ pub(super) struct CallNumbers {
 
 /// The plaintext of an end-to-end encrypted (SEALED) message between friends, without the sender's
 /// id and signature.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))] // It would show the passwords.
 pub(super) enum FriendMessage {
     /// A connection request, which asks the recipient to dial the sender at `address` and to
     /// present the one-time `password`.

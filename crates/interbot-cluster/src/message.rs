@@ -15,6 +15,7 @@ use interbot::internal::wire::number::cluster::{
     LOOKUP, POLL, REFERRAL, RENEW, REQUEST_VOTE, SEALED, STALE_TERM, TEXT, VOTE,
 };
 use interbot::internal::wire::{CborError, CborReader, CborWriter, FixedReader};
+use interbot::macros::redacted_debug;
 
 use super::directory::{
     ClusterId, ClusterMember, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory, address_bytes,
@@ -36,7 +37,7 @@ pub(super) const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + 4 + M
 pub(super) const SEALED_INFO: &[u8] = b"interbot cluster sealed box 1";
 
 /// A signed request for the public key that belongs to a bot handle, such as `ann#70tm60gc` (G-24).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct KeyLookup {
     pub(super) requester: BotId,
     pub(super) address: SocketAddr,
@@ -48,6 +49,8 @@ pub(super) struct KeyLookup {
     /// The requester's signature over the other fields of the key lookup request.
     pub(super) signature: [u8; 64],
 }
+
+redacted_debug!(KeyLookup: requester, address, handle);
 
 impl KeyLookup {
     pub(super) fn to_bytes(&self) -> Vec<u8> {

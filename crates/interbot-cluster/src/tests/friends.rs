@@ -8,15 +8,15 @@ use core::time::Duration;
 use bytes::Bytes;
 use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::link::CloseCode;
-use interbot::{BotId, Identity};
+use interbot::{BotId, Identity, LinkId};
 use interbot_testkit::network::Simulation;
 
 use super::SECOND;
 use super::harness::{ClusterNetwork, RELAY};
 use crate::friends::FriendMessage;
 use crate::links::LinkPurpose;
-use crate::message::{ClusterMessage, SEALED_INFO};
-use crate::{ClusterAction, ClusterError, ClusterEvent, MAX_TEXT_LEN};
+use crate::message::{ClusterMessage, KeyLookup, SEALED_INFO};
+use crate::{ClusterAction, ClusterError, ClusterEvent, Incoming, MAX_TEXT_LEN};
 
 const SEALED: u8 = 92;
 const POLL: u8 = 94;
@@ -789,6 +789,39 @@ fn connecting_to_known_friend_needs_no_public_key_lookup() {
     call(&mut net, ann, bob);
     net.run_for(SECOND);
     assert!(is_connected(&net, bob, ann, true) && !net.traffic.contains_key(&POLL));
+}
+
+#[test]
+fn debug_output_shows_no_password() {
+    let password = [b'p'; 16];
+    let credentials = Bytes::copy_from_slice(&password);
+    let key = Identity::from_seed([1; 32]).id();
+    let address = SocketAddr::from(([192, 0, 2, 1], 7700));
+    let link = LinkId(1);
+
+    let lookup =
+        KeyLookup::new(key, address, password, "ann#70tm60gc").expect("the handle is valid");
+    let message = ClusterMessage::Lookup(lookup);
+    let send = ClusterAction::Send {
+        link,
+        bytes: message.encode(),
+    };
+    let dial = ClusterAction::Dial {
+        link,
+        peer: key,
+        address,
+        credentials: credentials.clone(),
+    };
+    let incoming = Incoming {
+        key,
+        ip: address.ip(),
+        credentials,
+        round_trip: SECOND,
+    };
+
+    let log = format!("{message:?} {send:?} {dial:?} {incoming:?}");
+    assert!(log.contains("Dial") && log.contains("192.0.2.1"), "{log}");
+    assert!(!log.contains("pppp") && !log.contains("112, 112"), "{log}");
 }
 
 #[test]
