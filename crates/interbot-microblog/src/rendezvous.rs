@@ -6,7 +6,6 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
@@ -14,7 +13,7 @@ use bytes::Bytes;
 use interbot::Instant;
 use interbot::Rate;
 use interbot::internal::util::token_bucket::TokenBucket;
-use interbot::macros::debug;
+use interbot::macros::{debug, redacted_debug};
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, StoredNamesError};
@@ -100,14 +99,7 @@ pub struct Rendezvous {
     outbox: VecDeque<RendezvousAction>,
 }
 
-impl fmt::Debug for Rendezvous {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The seed is secret.
-        f.debug_struct("Rendezvous")
-            .field("udp", &self.udp)
-            .finish_non_exhaustive()
-    }
-}
+redacted_debug!(Rendezvous: udp);
 
 impl Rendezvous {
     /// Creates a server whose UDP socket is bound to `udp`.

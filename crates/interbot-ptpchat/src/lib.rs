@@ -81,7 +81,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -89,7 +88,7 @@ use interbot::Rate;
 use interbot::crypto::CryptoProvider;
 use interbot::internal::crypto::Random;
 use interbot::internal::util::token_bucket::TokenBucket;
-use interbot::macros::{debug, trace};
+use interbot::macros::{debug, redacted_debug, trace};
 use interbot::{Identity, Instant, Now};
 
 use crate::admission::JoinRequest;
@@ -483,10 +482,4 @@ impl Ptpchat {
     }
 }
 
-impl fmt::Debug for Ptpchat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ptpchat")
-            .field("local", &self.local)
-            .finish_non_exhaustive()
-    }
-}
+redacted_debug!(Ptpchat: local);

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
 use interbot::link::{ChallengeCache, LinkConfig};
+use interbot::macros::redacted_debug;
 use interbot::{BotId, Identity, LinkId, Now, StorageItem};
 use interbot_host::transport::{self, Connection, DialTarget, TcpTransport, Transport};
 use interbot_host::{AddressFilter, Clock, Storage, has_aes, random_seed};
@@ -280,13 +281,7 @@ impl Host {
     }
 }
 
-impl fmt::Debug for Host {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host")
-            .field("cluster", &self.cluster)
-            .finish_non_exhaustive()
-    }
-}
+redacted_debug!(Host: cluster);
 
 fn storage_error(error: io::Error) -> Error {
     let kind = match error.kind() {

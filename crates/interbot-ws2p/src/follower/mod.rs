@@ -12,10 +12,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use interbot::internal::util::token_bucket::TokenBucket;
+use interbot::macros::redacted_debug;
 use interbot::{Instant, LinkId, Rate};
 
 use self::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
@@ -756,13 +756,7 @@ impl Follower {
     }
 }
 
-impl fmt::Debug for Follower {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Follower")
-            .field("tip", &self.tip())
-            .finish_non_exhaustive()
-    }
-}
+redacted_debug!(Follower: tip());
 
 /// Returns the blocks in a response, or `None` if the request failed.
 fn into_blocks(response: Response) -> Option<Vec<Document>> {
