@@ -85,6 +85,7 @@ impl Microblog {
                 self.server.handle_hello(now, from);
                 // Some implementations punch a hole in their NAT with `Hello`.
                 self.retransmit_early(from);
+                self.try_source_address(from, name, datagram);
                 (from, self.hello_reply(id))
             }
             BlogMessage::RootRequest if has_session => (
@@ -120,7 +121,7 @@ impl Microblog {
         let Some(pending) = self.requests.get(datagram.id, from) else {
             if let BlogMessage::HelloReply { name, .. } = datagram.message {
                 self.retransmit_early(from);
-                self.handle_unsolicited_hello_reply(from, name, datagram);
+                self.try_source_address(from, name, datagram);
             } else {
                 trace!(%from, id = datagram.id, "dropping reply that matches no request");
             }

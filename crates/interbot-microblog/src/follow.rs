@@ -354,12 +354,12 @@ impl Microblog {
         }
     }
 
-    /// Handles a validly signed, unsolicited `HelloReply`, which a followed peer sends for NAT hole
-    /// punching, by starting a handshake with the datagram's source address.
+    /// Extends a pending handshake with a followed peer to the source address of a `Hello` or an
+    /// unsolicited `HelloReply`, if that peer has signed it.
     ///
-    /// A symmetric NAT maps a different port for each destination, so the datagram's source address
-    /// works even if the address that the rendezvous server lists does not.
-    pub(super) fn handle_unsolicited_hello_reply(
+    /// That address can work although the listed ones do not: the peer may have restarted on
+    /// another port, and a symmetric NAT maps a different port for each destination.
+    pub(super) fn try_source_address(
         &mut self,
         from: SocketAddr,
         name: &[u8],

@@ -720,6 +720,23 @@ fn signed_hole_punch_from_new_port_starts_handshake_with_that_port() {
 }
 
 #[test]
+fn signed_hello_from_new_port_starts_handshake_with_that_port() {
+    let mut blog = registered();
+    blog.follow(at(200), name("tern"), [tern_key()]);
+    serve_requests(&mut blog, 200, server);
+
+    let new_address = address("192.0.2.2:4001");
+    let hello = BlogMessage::Hello {
+        flags: 0,
+        name: b"tern",
+    };
+    blog.handle_datagram(at(300), new_address, &hello.encode(1, Some(&key(8))));
+    assert!(!blog.requests.has_pending_hello(new_address));
+    blog.handle_datagram(at(300), new_address, &hello.encode(1, Some(&key(9))));
+    assert!(blog.requests.has_pending_hello(new_address));
+}
+
+#[test]
 fn hole_punching_is_triggered_only_by_server() {
     let mut blog = registered();
     let notice = BlogMessage::NatTraversalServer(address(TERN)).encode(0, None);
