@@ -77,6 +77,9 @@ pub(super) struct TreeReader {
     stack: Vec<WalkStep>,
     pub(super) buffered_bytes: usize,
     post_bytes: usize,
+    /// Whether this traversal has forgotten inner nodes. If it could do so again and again, a tree
+    /// of countless inner nodes would never be abandoned.
+    has_made_room: bool,
 }
 
 impl TreeReader {
@@ -113,14 +116,9 @@ impl TreeReader {
             return;
         }
 
-        // Inner nodes can be forgotten and fetched again, but a forgotten post would be delivered
-        // twice.
-        let is_full = self.nodes.len() > MAX_NODES / 2;
-        self.nodes.retain(|_, node| match node {
-            TreeNodeState::Expanded => false,
-            TreeNodeState::Visited { is_post } => *is_post || !is_full,
-            TreeNodeState::Requested | TreeNodeState::Buffered(_) => true,
-        });
+        self.has_made_room = false;
+        self.nodes
+            .retain(|_, node| !matches!(node, TreeNodeState::Expanded));
         if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             self.drop_buffered();
         }
@@ -157,6 +155,13 @@ impl TreeReader {
     /// for it. Returns `Ok(None)` if the traversal is finished or is waiting for a node.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {
         while let Some(step) = self.stack.last().copied() {
+            // Inner nodes can be forgotten and fetched again, but a forgotten post would be
+            // delivered twice.
+            if self.nodes.len() > MAX_NODES && !self.has_made_room {
+                self.has_made_room = true;
+                self.nodes
+                    .retain(|_, node| !matches!(node, TreeNodeState::Visited { is_post: false }));
+            }
             if self.stack.len().max(self.nodes.len()) > MAX_NODES
                 || self.post_bytes > MAX_POST_BYTES
             {

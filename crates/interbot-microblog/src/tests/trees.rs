@@ -282,6 +282,49 @@ fn incremental_sync_fetches_only_changed_merkle_path() {
     }
 }
 
+/// Returns a reader that remembers this many posts and inner nodes of no particular tree.
+fn reader_with(posts: usize, inner_nodes: usize) -> TreeReader {
+    let mut reader = TreeReader::default();
+    for number in 0..posts + inner_nodes {
+        let mut item = [0; 33];
+        item[0] = if number < posts { 0 } else { 255 };
+        item[1..9].copy_from_slice(&(number as u64).to_be_bytes());
+        reader.restore(&item);
+    }
+    reader
+}
+
+#[test]
+fn new_post_in_a_long_blog_costs_only_its_path() {
+    let mut reader = reader_with(MAX_NODES * 3 / 4, 0);
+    let (tree, nodes) = own(1_000);
+    read(&mut reader, tree.root(), &nodes, 32, false);
+
+    let (tree, nodes) = own(1_001);
+    let walk = read(&mut reader, tree.root(), &nodes, 32, false);
+    assert_eq!((walk.texts, walk.fetched), (texts(1_001..=1_001), 3));
+}
+
+#[test]
+fn inner_nodes_make_room_for_posts_once_per_root() {
+    let mut reader = reader_with(MAX_NODES - 1_000, 900);
+    let (tree, nodes) = own(500);
+    let walk = read(&mut reader, tree.root(), &nodes, 32, false);
+    assert_eq!((walk.texts, walk.end), (texts(1..=500), Some(Ok(()))));
+
+    // Nodes of an unknown type fill the remaining room four times.
+    let mut nodes = Nodes::new();
+    let mut groups = Vec::new();
+    for group in 0..64 {
+        let leaves = Vec::from_iter((0..32).map(|leaf| put(&mut nodes, vec![7, group, leaf])));
+        groups.push(inner(&mut nodes, &leaves));
+    }
+    let halves = [&groups[..32], &groups[32..]].map(|half| inner(&mut nodes, half));
+    let root = inner(&mut nodes, &halves);
+    let walk = read(&mut reader, root, &nodes, 32, false);
+    assert_eq!(walk.end, Some(Err(TooLarge)));
+}
+
 #[test]
 fn superseded_merkle_root_is_still_served_for_a_while() {
     let mut tree = OwnTree::default();
