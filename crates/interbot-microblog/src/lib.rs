@@ -381,20 +381,21 @@ impl Microblog {
     /// Starts following the posts of `peer`, resuming from the sync progress that was
     /// [persisted](BlogAction::Persist) for that peer.
     ///
-    /// If the peer is already followed, it is polled immediately. This peer's own name is ignored.
+    /// If the peer is already followed, it is polled immediately, and `items` is not used. This
+    /// peer's own name is ignored.
     pub fn follow(&mut self, now: Now, peer: BlogName, items: impl IntoIterator<Item = Bytes>) {
         self.advance_clock(now);
         if peer == self.config.name {
             return;
         }
 
-        let followed = self
-            .followed
-            .entry(peer)
-            .or_insert_with(|| FollowedPeer::new(now.instant));
-        for item in items {
-            followed.restore(&item);
-        }
+        let followed = self.followed.entry(peer).or_insert_with(|| {
+            let mut followed = FollowedPeer::new(now.instant);
+            for item in items {
+                followed.restore(&item);
+            }
+            followed
+        });
         followed.poll_now(now.instant);
         self.drive();
     }

@@ -558,6 +558,33 @@ fn post_is_verified_and_delivered_once() {
 }
 
 #[test]
+fn following_again_does_not_count_the_stored_posts_again() {
+    let mut blog = registered();
+    // Counted each time, these would exceed the limit of 256 MiB.
+    let stored = Bytes::from(vec![0; 1 << 20]);
+    for _ in 0..257 {
+        blog.follow(at(200), name("tern"), [tern_key(), stored.clone()]);
+    }
+    let (to, id, _) = sent(&serve_requests(&mut blog, 200, server));
+    blog.handle_datagram(at(210), to, &hello_reply(id, Some(&key(9))));
+    let (_, id, _) = sent(&drain(&mut blog));
+
+    let root = BlogHash([1; 32]);
+    blog.handle_datagram(
+        at(220),
+        to,
+        &BlogMessage::Root(root).encode(id, Some(&key(9))),
+    );
+    let actions = drain(&mut blog);
+    assert_eq!(actions[..1], state(BlogPeerState::Syncing));
+    let (.., bytes) = sent(&actions[1..]);
+    assert_eq!(
+        BlogDatagram::decode(&bytes).unwrap().message,
+        BlogMessage::GetDatum(root)
+    );
+}
+
+#[test]
 fn session_is_reopened_after_peer_restart() {
     let (mut blog, id) = reading();
     let forgot = |id| BlogMessage::Error(b"send Hello first").encode(id, None);
