@@ -79,6 +79,8 @@ pub(super) struct LinkState {
     pub(super) is_connected: bool,
     /// Whether the link was dialled to an address that the host supplied (WS-12).
     pub(super) is_persistent: bool,
+    /// Whether a request has timed out, and no response has arrived since.
+    is_silent: bool,
     errors: u8,
     rejection: Option<RejectReason>,
     pending_requests: Vec<(QueryId, Query)>,
@@ -136,6 +138,12 @@ impl LinkState {
             is_dialled: self.is_dialled(),
             is_persistent: self.is_persistent,
         })
+    }
+
+    /// Returns whether this is a silent inbound link of `key`. Its peer may be a client that only
+    /// listens, or may have lost its end. So it stays, but excludes no new inbound link (WS-7).
+    fn is_silent_inbound(&self, key: PubKey) -> bool {
+        self.is_silent && !self.is_dialled() && self.peer().is_some_and(|peer| peer.key == key)
     }
 
     /// Returns whether this node sends chain tip announcements (HEADs) on this link. It sends none
@@ -201,12 +209,10 @@ pub(super) fn check_link_access(
     } else {
         &config.inbound
     };
-    access.check(
-        now,
-        policy,
-        candidate,
-        links.values().filter_map(LinkState::peer),
-    )
+    let rivals = links
+        .values()
+        .filter(|state| candidate.is_dialled || !state.is_silent_inbound(candidate.key));
+    access.check(now, policy, candidate, rivals.filter_map(LinkState::peer))
 }
 
 impl Ws2p {
@@ -241,6 +247,7 @@ impl Ws2p {
             protocol,
             is_connected: false,
             is_persistent: false,
+            is_silent: false,
             errors: 0,
             rejection: None,
             pending_requests: Vec::new(),
@@ -402,7 +409,11 @@ impl Ws2p {
         let is_sync = state.status().is_peer_sync;
 
         // Concurrent handshakes with one key may all have passed the access check.
-        let mut active_links = self.links.values().filter_map(LinkState::peer);
+        let rivals = self
+            .links
+            .values()
+            .filter(|state| !state.is_silent_inbound(key));
+        let mut active_links = rivals.filter_map(LinkState::peer);
         let sync_links = self
             .links
             .values()
@@ -445,6 +456,9 @@ impl Ws2p {
             is_dialled,
         });
 
+        if !is_dialled && key != self.key {
+            self.close_surplus_silent_link(key);
+        }
         self.evict_excess_links(is_dialled, 0);
         if is_v2 {
             self.send_initial_state(link);
@@ -564,6 +578,7 @@ impl Ws2p {
     pub(super) fn handle_request_timeout(&mut self, link: LinkId, query: QueryId) {
         if let Some(state) = self.links.get_mut(&link) {
             state.pending_requests.retain(|(id, _)| *id != query);
+            state.is_silent = true;
             debug!(?link, %query, "request timed out");
             self.notify(Ws2pEvent::Response {
                 link,
@@ -592,6 +607,7 @@ impl Ws2p {
         };
 
         let (query, request) = state.pending_requests.swap_remove(index);
+        state.is_silent = false;
         self.deadlines.set(Ws2pTimer::Query(link, query), None);
         Some((query, request))
     }
@@ -809,6 +825,22 @@ impl Ws2p {
     }
 
     // Link limits.
+
+    /// Lets `key` keep one silent link beside its new inbound link, or none if there is no room for
+    /// both. Otherwise one key could take all slots (WS-7).
+    fn close_surplus_silent_link(&mut self, key: PubKey) {
+        let peers = self.links.values().filter_map(LinkState::peer);
+        let inbound = peers.filter(|peer| !peer.is_dialled && peer.key != self.key);
+        let has_room = inbound.count() <= self.config.inbound.max_links;
+
+        let mut silent = self
+            .links
+            .iter()
+            .filter(|(_, state)| state.is_silent_inbound(key));
+        if let Some((&link, _)) = silent.nth(usize::from(has_room)) {
+            self.close_link(link, DisconnectReason::Duplicate, false);
+        }
+    }
 
     /// Closes inbound or outbound links until `spare` connection slots are free. Links to the
     /// lowest-priority peers are closed first, and among those the newest (WS-8). Persistent links

@@ -409,8 +409,8 @@ impl Follower {
         }
     }
 
-    /// Closes the link of a peer that has not responded to a request for its tip. If the peer has
-    /// lost its end of the link, this end would keep it from getting a new one (WS-7).
+    /// Closes the link of a peer that has not responded to a request for its tip. The peer may have
+    /// lost its end of the link, and this end would keep this node from dialling it again (WS-7).
     fn handle_silence(&self, now: Instant, node: &mut Ws2p, link: LinkId) {
         // Clients that only listen never respond, and sync links have their own time limit.
         if let Some(peer) = node.links.get(&link).and_then(LinkState::peer)

@@ -268,6 +268,42 @@ fn concurrent_handshakes_with_same_peer_key_leave_one_link() {
 }
 
 #[test]
+fn silent_link_does_not_keep_its_key_out_and_stays_while_there_is_room() {
+    let linked = |node: &Ws2p| Vec::from_iter(node.connected().map(|(link, ..)| link));
+    for max_links in [1, 20] {
+        let mut config = config(1);
+        config.inbound.max_links = max_links;
+        let mut node = new_node("1", config);
+        let peer = ScriptedPeer::new("2");
+
+        let mut links = Vec::new();
+        for second in [0, 20, 40] {
+            node.handle_timeout(secs(second));
+            let link = peer.handshake(&mut node, secs(second), "CONNECT");
+            let request = node.send_request(secs(second), link, Query::Current);
+            assert!(request.is_some(), "the link is established");
+            links.push(link);
+        }
+        let expected = if max_links == 1 {
+            vec![links[2]]
+        } else {
+            vec![links[0], links[2]]
+        };
+        assert_eq!(linked(&node), expected);
+
+        // A link that responds again excludes its key again.
+        node.handle_timeout(secs(60));
+        let id = node
+            .send_request(secs(60), links[2], Query::Current)
+            .unwrap();
+        let response = frame::response(&id.to_string(), &Reply::Body("null".into()));
+        node.handle_text(secs(60), links[2], &response);
+        peer.handshake(&mut node, secs(60), "CONNECT");
+        assert_eq!(linked(&node), expected);
+    }
+}
+
+#[test]
 fn tor_or_clearnet_endpoint_is_chosen_by_configured_reachability() {
     let lines = [
         "WS2P 00000001 a.example 1",

@@ -188,6 +188,18 @@ fn link_is_replaced_if_the_source_vanishes_before_its_first_response() {
 }
 
 #[test]
+fn node_that_vanishes_before_its_first_response_can_link_again() {
+    let mut net = Network::new(vec![Host::with_blocks(2), Host::following([url(0)])], 0);
+    net.crash_detection = CrashDetection::Never;
+    net.start_all();
+    net.run_until(Duration::from_secs(1), |net| net.outbound_links(1) == 1);
+
+    net.start(1);
+    net.run_secs(40);
+    assert_eq!(net.blocks(1), 2);
+}
+
+#[test]
 fn flood_of_documents_is_relayed_only_up_to_the_limits_of_its_link_and_of_the_node() {
     let mut node = new_node("1", config(1));
     let mut follower = Follower::new(secs(0));
