@@ -98,7 +98,10 @@ impl Chain {
             let before = first_number
                 .checked_sub(1)
                 .and_then(|number| self.blocks.get(&number));
-            if before.map(|block| block.stamp().hash) != first.previous_hash() {
+            let has_parent = before.map(|block| block.stamp().hash) == first.previous_hash();
+            // The chain may have started in the middle of a branch that has since lost (WS-38).
+            let replaces_all = first_number > 0 && Some(first_number) == self.oldest_number();
+            if !has_parent && !replaces_all {
                 return ExtendOutcome::MissingParent;
             }
             if first_number <= newest.number

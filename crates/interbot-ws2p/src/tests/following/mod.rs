@@ -161,6 +161,25 @@ fn empty_node_downloads_as_soon_as_its_source_has_a_chain() {
 }
 
 #[test]
+fn chain_that_has_started_on_a_losing_branch_is_replaced() {
+    let mut net = Network::new(vec![Host::with_blocks(8), Host::following([url(0)])], 0);
+    net.start(1);
+    let json = crate::v2::tests::block(5, "lost", [1; 32]);
+    let lost = Document::from_json(DocumentKind::Block, &json, "g1", &RustCrypto).unwrap();
+    let now = net.now();
+    let Process { node, follower, .. } = net.processes.get_mut(&1).unwrap();
+    follower.load_blocks(now, node, vec![lost.clone()]);
+
+    // Like any fork, the source's branch must be three blocks ahead.
+    net.start(0);
+    net.run_secs(5);
+    assert_eq!(net.processes[&1].follower.tip(), Some(lost.stamp()));
+    net.add_block(0);
+    net.run_secs(5);
+    assert_eq!(net.processes[&1].follower.tip(), Some(CHAIN[8].stamp()));
+}
+
+#[test]
 fn link_is_replaced_if_either_end_has_vanished() {
     for host in 0..2 {
         let mut net = Network::new(vec![Host::with_blocks(2), Host::following([url(0)])], 0);
