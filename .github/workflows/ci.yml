@@ -65,7 +65,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
-      - run: cargo test --locked --no-fail-fast -p interbot -p interbot-tests -p interbot-chat -p interbot-host -p interbot-cli
+      - run: cargo test --locked --no-fail-fast -p interbot -p interbot-tests -p interbot-chat -p interbot-os -p interbot-host -p interbot-cli
       - run: cargo run --locked -p interbot-cli -- demo
       - run: cargo build --locked --all-features -p interbot -p interbot-host -p interbot-cli
       # The rest of the README's `cargo test` must at least compile.

@@ -25,7 +25,7 @@ jobs:
           test "$(cargo pkgid -p interbot | sed 's/.*[#@]//')" = "$version"
           test "$(jq -r .version crates/interbot-cli/npm/package.json)" = "$version"
           grep -Ex "## $version \([0-9-]{10}\)" CHANGELOG.md
-      - run: cargo publish --locked -p interbot -p interbot-host -p interbot-iroh -p interbot-chat -p interbot-cli --dry-run
+      - run: cargo publish --locked -p interbot -p interbot-os -p interbot-host -p interbot-iroh -p interbot-chat -p interbot-cli --dry-run
 
   package:
     name: Package for ${{ matrix.target }}
@@ -115,7 +115,7 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
       - uses: rust-lang/crates-io-auth-action@v1
         id: auth
-      - run: cargo publish --locked -p interbot -p interbot-host -p interbot-iroh -p interbot-chat -p interbot-cli --no-verify
+      - run: cargo publish --locked -p interbot -p interbot-os -p interbot-host -p interbot-iroh -p interbot-chat -p interbot-cli --no-verify
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.auth.outputs.token }}
 

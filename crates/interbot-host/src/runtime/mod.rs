@@ -4,15 +4,14 @@ mod builder;
 mod event_loop;
 mod network;
 mod paths;
-mod signals;
 mod storage_thread;
 mod streams;
 
 use interbot::api::Error;
+pub use interbot_os::shutdown_signal;
 
 pub(crate) use self::builder::io_error;
 pub use self::builder::{Builder, parse_invitation};
-pub use self::signals::shutdown_signal;
 pub(crate) use self::storage_thread::StorageHandle;
 
 /// Runs blocking `work` outside the executor, and propagates its panic.

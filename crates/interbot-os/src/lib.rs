@@ -1,0 +1,25 @@
+//! What the `interbot-host` crate and the project's programs need from the operating system.
+//!
+//! The feature `tokio` adds the functions that wait.
+
+mod clock;
+pub mod files;
+#[cfg(feature = "tokio")]
+mod signals;
+pub mod terminal;
+
+pub use clock::Clock;
+#[cfg(feature = "tokio")]
+pub use signals::shutdown_signal;
+
+/// Returns 32 bytes from the operating system's random number generator.
+///
+/// # Panics
+///
+/// Panics if the system has no such generator.
+#[must_use]
+pub fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system's random number generator failed");
+    seed
+}
