@@ -1,12 +1,13 @@
 //! Reading and writing whole files, and the meaning of `-` as a file's name.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use interbot::api::{Error, ErrorKind};
+use interbot_os::files::{self, Access};
 
 use crate::error::{Context, Result, invalid};
 
@@ -18,45 +19,14 @@ const MAX_TEXT_LEN: u64 = 1 << 20;
 
 /// Creates or replaces the file `name` in `dir` atomically. Only its owner can read it.
 pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
-    let unfinished = dir.join(format!("{name}.unfinished"));
-    let _ = fs::remove_file(&unfinished);
-    let mut file = File::create_new(&unfinished)?;
-    #[cfg(unix)]
-    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    // This fails if the file is a mount point, as in a container.
-    fs::rename(&unfinished, dir.join(name)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    files::replace(&dir.join(name), Access::Private, text.as_bytes())
 }
 
 /// Writes `bytes` durably to the new `file`, which gets its name only once it is complete. Never
 /// replaces a file. If the process is killed, a hidden temporary file can remain beside it.
 pub(crate) fn create_file(file: &Path, bytes: &[u8]) -> Result<()> {
-    let create = || -> io::Result<()> {
-        let dir = file.with_file_name(".");
-        // Unlike `tempfile_in`, this gives the file the user's usual permissions.
-        let mut unfinished = tempfile::Builder::new().make_in(&dir, |it| File::create_new(it))?;
-        unfinished.as_file_mut().write_all(bytes)?;
-        unfinished.as_file().sync_all()?;
-        // The temporary path is absolute, and both must be on one mount.
-        let file = std::path::absolute(file)?;
-        if let Err(failure) = unfinished.persist_noclobber(&file) {
-            // Some file systems have neither an exclusive rename nor hard links, such as exFAT
-            // through FUSE. There, an empty file reserves the name.
-            File::create_new(&file)?;
-            if let Err(failure) = failure.file.persist(&file) {
-                let _ = fs::remove_file(&file);
-                return Err(failure.error);
-            }
-        }
-        // Only Unix can open a directory, and only one that the user may list. The file is complete
-        // in any case.
-        if let Ok(dir) = File::open(dir) {
-            dir.sync_all()?;
-        }
-        Ok(())
-    };
-    create().context(format_args!("cannot create {}", file.display()))
+    files::write_new(file, Access::Usual, |output| output.write_all(bytes))
+        .context(format_args!("cannot create {}", file.display()))
 }
 
 /// Returns the parser for a path argument that cannot be standard input or output. It refuses `-`,

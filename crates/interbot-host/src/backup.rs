@@ -20,7 +20,7 @@ use interbot::{BotId, Identity, StorageItem, UnixMillis};
 use zeroize::Zeroizing;
 
 use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
-use crate::files;
+use crate::files::{self, Access};
 use crate::storage::Visit;
 use crate::{DataDir, FileStorage, Storage, read_key, write_key};
 
@@ -201,8 +201,10 @@ impl Backup {
         // The backup has an empty configuration if the bot had none. A file that is already in the
         // directory is kept.
         if !header.config.is_empty() && !exists(&dir.join(CONFIG))? {
-            files::write_new(&dir.join(CONFIG), |file| file.write_all(&header.config))
-                .map_err(io_error)?;
+            files::write_new(&dir.join(CONFIG), Access::Private, |file| {
+                file.write_all(&header.config)
+            })
+            .map_err(io_error)?;
         }
 
         // This rename commits the restore. After a crash, the next use of the directory completes
@@ -267,7 +269,7 @@ pub(crate) fn write(
 
 /// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends.
 ///
-/// On some systems a killed process leaves an [unfinished](files::write_new) file behind. The
+/// On some systems a killed process leaves an [unfinished](Access::Private) file behind. The
 /// prefix is written last, so that such a file has the key only if it is otherwise complete.
 fn create(
     file: &Path,
@@ -280,7 +282,7 @@ fn create(
             .with_hint("a backup overwrites nothing; choose another name"));
     }
 
-    let written = files::write_new(file, |output| {
+    let written = files::write_new(file, Access::Private, |output| {
         output.seek(SeekFrom::Start(prefix.len() as u64))?;
         write_rest(output)?;
         output.sync_data()?;

@@ -8,7 +8,7 @@ use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use zeroize::Zeroizing;
 
-use crate::files;
+use crate::files::{self, Access};
 
 /// Reads a secret key from a file.
 ///
@@ -60,7 +60,7 @@ pub fn write_key(path: impl AsRef<Path>, identity: &Identity) -> Result<(), Erro
                 .with_hint("a key is never overwritten; choose another file"),
         );
     }
-    files::write_new(path, |file| write_text(file, identity))
+    files::write_new(path, Access::Private, |file| write_text(file, identity))
         .map_err(|error| files::error(path, &error))
 }
 

@@ -1,8 +1,21 @@
 //! Files that survive a crash or a power failure.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
+
+use tempfile::TempPath;
+
+/// Who may read a file, which also decides what a killed writer leaves behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// On Unix, only its owner. Copies of a secret must not pile up, so the temporary file is
+    /// always `PATH.unfinished`, which the next write removes. One process may write at a time.
+    Private,
+    /// Whoever may read the file that it replaces, or else the user's new files. The temporary
+    /// file is hidden, and has a random name.
+    Usual,
+}
 
 /// Creates a file that only its owner can read. Fails if the file exists.
 pub fn create_private(path: &Path) -> io::Result<File> {
@@ -13,14 +26,18 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Creates a private file atomically and durably, with the contents that `write` produces.
-///
-/// If the process is killed meanwhile, nothing remains on most file systems of Linux. Elsewhere the
-/// part written so far stays as `PATH.unfinished`, until this is called again.
-pub fn write_new(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-    // Where possible, the file has no name until it is complete.
+/// Creates a file atomically and durably, with the contents that `write` produces. Fails if `path`
+/// exists, even as a dangling link.
+pub fn write_new(
+    path: &Path,
+    access: Access,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    // On most file systems of Linux, a secret needs no name until it is complete.
     #[cfg(target_os = "linux")]
-    if let Some((mut file, handle)) = create_unnamed(parent(path)) {
+    if access == Access::Private
+        && let Some((mut file, handle)) = create_unnamed(parent(path))
+    {
         use rustix::fs::{AtFlags, CWD, linkat};
         write(&mut file)?;
         file.sync_all()?;
@@ -28,17 +45,55 @@ pub fn write_new(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -
         return sync_parent(path);
     }
 
-    // Otherwise it is written under a temporary name, and then renamed.
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".unfinished");
-    let unfinished = Path::new(&unfinished);
-    remove_if_exists(unfinished)?;
-    let mut file = create_private(unfinished)?;
-    let written = write(&mut file).and_then(|()| file.sync_all());
-    drop(file);
-    written
-        .and_then(|()| rename(unfinished, path))
-        .inspect_err(|_| drop(fs::remove_file(unfinished)))
+    // The temporary path is absolute, and both must be on one mount.
+    let path = std::path::absolute(path)?;
+    let unfinished = write_unfinished(&path, access, write)?;
+    if let Err(failure) = unfinished.persist_noclobber(&path) {
+        // Some file systems have neither an exclusive rename nor hard links, such as exFAT through
+        // FUSE. There, an empty file reserves the name.
+        File::create_new(&path)?;
+        fs::rename(&failure.path, &path).inspect_err(|_| drop(fs::remove_file(&path)))?;
+    }
+    sync_parent(&path)
+}
+
+/// Creates or replaces a file durably. A crash or an error leaves the old contents or the new.
+///
+/// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced.
+pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let unfinished = write_unfinished(&path, access, |file| {
+        if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
+            // Not every file system has permissions.
+            let _ = file.set_permissions(old.permissions());
+        }
+        file.write_all(contents)
+    })?;
+    rename(&unfinished, &path)
+}
+
+/// Writes and flushes a temporary file beside `path`. Dropping the result removes it.
+fn write_unfinished(
+    path: &Path,
+    access: Access,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<TempPath> {
+    let mut builder = tempfile::Builder::new();
+    let mut file = match access {
+        Access::Private => builder
+            .prefix(path.file_name().unwrap_or_default())
+            .rand_bytes(0)
+            .suffix(".unfinished")
+            .make_in(parent(path), |name| {
+                remove_if_exists(name)?;
+                create_private(name)
+            })?,
+        Access::Usual => builder.make_in(parent(path), |name| File::create_new(name))?,
+    };
+
+    write(file.as_file_mut())?;
+    file.as_file().sync_all()?;
+    Ok(file.into_temp_path())
 }
 
 /// Creates a private file that has no name yet, if the file system of `dir` can. Also returns the
@@ -80,17 +135,130 @@ pub fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the creation, renaming or removal of `path` durable.
+/// Makes the creation, renaming or removal of `path` durable, if its directory can be flushed.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+
     // Other systems cannot open a directory.
-    if cfg!(unix) {
-        File::open(parent(path))?.sync_all()?;
+    if !cfg!(unix) {
+        return Ok(());
     }
-    Ok(())
+    match File::open(parent(path)).and_then(|dir| dir.sync_all()) {
+        // The user may not list the directory, or its file system has no such operation.
+        Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 fn parent(path: &Path) -> &Path {
     path.parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ACCESSES: [Access; 2] = [Access::Private, Access::Usual];
+
+    fn count_files(dir: &Path) -> usize {
+        fs::read_dir(dir).unwrap().count()
+    }
+
+    #[test]
+    fn new_file_is_complete_or_missing_and_overwrites_nothing() {
+        for access in ACCESSES {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("file");
+            let failed = write_new(&path, access, |file| {
+                file.write_all(b"half")?;
+                assert!(!path.exists());
+                Err(io::ErrorKind::StorageFull.into())
+            });
+            assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::StorageFull);
+            assert_eq!(count_files(dir.path()), 0);
+
+            write_new(&path, access, |file| file.write_all(b"first")).unwrap();
+            let second = write_new(&path, access, |file| file.write_all(b"second"));
+            assert_eq!(second.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+            assert_eq!(fs::read(&path).unwrap(), b"first");
+            assert_eq!(count_files(dir.path()), 1);
+        }
+    }
+
+    #[test]
+    fn replacing_a_private_file_removes_what_a_crash_has_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.toml");
+        fs::write(dir.path().join("config.toml.unfinished"), "half").unwrap();
+
+        replace(&path, Access::Private, b"new").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+        assert_eq!(count_files(dir.path()), 1);
+    }
+
+    #[test]
+    fn failed_replacement_leaves_no_temporary_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("directory");
+        fs::create_dir(&path).unwrap();
+        for access in ACCESSES {
+            replace(&path, access, b"new").unwrap_err();
+            assert_eq!(count_files(dir.path()), 1);
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn permissions_follow_the_access() {
+        use std::os::unix::fs::PermissionsExt;
+        let mode = |file: &File| file.metadata().unwrap().permissions().mode() & 0o777;
+        let dir = tempfile::tempdir().unwrap();
+        let usual = mode(&File::create(dir.path().join("usual")).unwrap());
+
+        for (access, new, replaced) in [
+            (Access::Private, 0o600, 0o600),
+            (Access::Usual, usual, 0o640),
+        ] {
+            let path = dir.path().join(format!("{access:?}.file"));
+            let written = write_new(&path, access, |file| {
+                assert_eq!(mode(file), new, "before the first byte");
+                Ok(())
+            });
+            written.unwrap();
+
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+            replace(&path, access, b"new").unwrap();
+            assert_eq!(mode(&File::open(&path).unwrap()), replaced);
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn link_is_not_followed() {
+        for access in ACCESSES {
+            let dir = tempfile::tempdir().unwrap();
+            let [link, target] = ["link", "target"].map(|name| dir.path().join(name));
+            std::os::unix::fs::symlink(&target, &link).unwrap();
+
+            write_new(&link, access, |_| Ok(())).unwrap_err();
+            assert!(link.is_symlink());
+            replace(&link, access, b"new").unwrap();
+            assert!(!link.is_symlink() && !target.exists());
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn only_a_directory_that_cannot_be_flushed_is_skipped() {
+        let unflushable = File::open("/proc").unwrap();
+        unflushable.sync_all().unwrap_err();
+        sync_parent(Path::new("/proc/file")).unwrap();
+
+        let dir = tempfile::tempdir().unwrap();
+        sync_parent(&dir.path().join("missing/file")).unwrap_err();
+    }
 }

@@ -17,10 +17,7 @@ use clap::Parser;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
-
-/// The Unix permissions of a new private file, such as a key, and of a new certificate.
-const SECRET_MODE: u32 = 0o600;
-const PUBLIC_MODE: u32 = 0o644;
+use interbot_os::files::{self, Access};
 
 /// A fatal error, with a message for the user.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -133,7 +130,7 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let bytes = random()?;
-            create_file(path, &bytes, SECRET_MODE)?;
+            create_file(path, &bytes, Access::Private)?;
             bytes.to_vec()
         }
         bytes => bytes.map_err(|error| format!("{}: {error}", path.display()))?,
@@ -156,21 +153,9 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     })
 }
 
-/// Creates a file, on Unix with the permissions `mode`. A crash leaves it complete or missing.
-#[cfg_attr(not(unix), allow(unused_mut, unused_variables))]
-fn create_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
-    let mut builder = tempfile::Builder::new();
-    #[cfg(unix)]
-    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(mode));
-
-    let file = builder.tempfile_in(path.with_file_name("."));
-    let written = file.and_then(|mut file| {
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        // The temporary path is absolute, and both must be on one mount.
-        file.persist_noclobber(std::path::absolute(path)?)?;
-        Ok(())
-    });
+/// Creates a file. A crash leaves it complete or missing.
+fn create_file(path: &Path, bytes: &[u8], access: Access) -> Result<(), Failure> {
+    let written = files::write_new(path, access, |file| file.write_all(bytes));
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)
 }
 

@@ -4,12 +4,15 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use interbot_os::files::{self, Access};
+
 use crate::{Failure, failure};
 
 pub(crate) struct NamesFile {
     path: PathBuf,
-    /// Kept open, because clients may use up the file descriptors.
-    file: File,
+    /// Kept open, because clients may use up the file descriptors. `None` if it could not be
+    /// opened again after a replacement.
+    file: Option<File>,
     /// The locked key file. A lock on the names would not survive their replacement.
     _lock: File,
 }
@@ -29,9 +32,9 @@ impl NamesFile {
         }
 
         let path = Self::path_for(key_path);
-        let file = File::options().append(true).create(true).open(&path);
+        let file = open_to_append(&path).map_err(|error| with_context(&path, error))?;
         Ok(Self {
-            file: file.map_err(|error| with_context(&path, error))?,
+            file: Some(file),
             path,
             _lock: lock,
         })
@@ -48,28 +51,22 @@ impl NamesFile {
     }
 
     pub(crate) fn append(&mut self, line: &str) -> Result<(), Failure> {
-        write_durably(&self.file, line).map_err(|error| self.cannot("append to", &error))
+        let mut file = self.file.as_ref().ok_or("the file of names is not open")?;
+        let written = file
+            .write_all(line.as_bytes())
+            .and_then(|()| file.sync_all());
+        written.map_err(|error| self.cannot("append to", &error))
     }
 
     /// Replaces the content. A crash or an error leaves either the old content or the new.
     pub(crate) fn replace(&mut self, text: &str) -> Result<(), Failure> {
-        self.write_and_rename(text)
-            .map_err(|error| self.cannot("rewrite", &error))
-    }
-
-    fn write_and_rename(&mut self, text: &str) -> io::Result<()> {
-        let unfinished = self.path.with_extension("names.unfinished");
-        let file = File::create(&unfinished)?;
-        write_durably(&file, text)?;
-
-        fs::rename(&unfinished, &self.path)?;
-        self.file = file;
-
-        // The renaming is durable only once the directory is.
-        if cfg!(unix) {
-            File::open(self.path.with_file_name("."))?.sync_all()?;
-        }
-        Ok(())
+        // Even after an error, the path may name another file, so it is always opened again.
+        // Closing it first frees a descriptor for that.
+        self.file = None;
+        let replaced = files::replace(&self.path, Access::Usual, text.as_bytes());
+        let file = open_to_append(&self.path).map_err(|error| self.cannot("open", &error))?;
+        self.file = Some(file);
+        replaced.map_err(|error| self.cannot("rewrite", &error))
     }
 
     fn cannot(&self, verb: &str, error: &io::Error) -> Failure {
@@ -77,7 +74,6 @@ impl NamesFile {
     }
 }
 
-fn write_durably(mut file: &File, text: &str) -> io::Result<()> {
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
+fn open_to_append(path: &Path) -> io::Result<File> {
+    File::options().append(true).create(true).open(path)
 }

@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use interbot_microblog::BlogName;
+use interbot_os::files::Access;
 
-use crate::{Failure, SECRET_MODE, create_file};
+use crate::{Failure, create_file};
 
 pub(crate) struct ItemLog {
     file: File,
@@ -45,7 +46,7 @@ impl ItemLog {
         let rest = &written[valid_len..];
         if !rest.is_empty() {
             let cut_path = unused_cut_path(path);
-            create_file(&cut_path, rest, SECRET_MODE)?;
+            create_file(&cut_path, rest, Access::Private)?;
             file.set_len(valid_len as u64).map_err(with_context)?;
             writeln!(
                 warnings,

@@ -22,6 +22,7 @@ use clap::{Parser, ValueEnum};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
 use interbot::{Identity, Now};
+use interbot_os::files::{self, Access};
 use interbot_ptpchat::{ChatTransport, Ptpchat, PtpchatConfig};
 use net::Net;
 
@@ -119,7 +120,11 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
     let identity = match fs::read_to_string(file) {
         Ok(text) => Identity::from_secret_text(text.trim()).map_err(io::Error::other),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            create_secret_file(file, new.secret_text().as_bytes()).map(|()| new)
+            let secret = new.secret_text();
+            files::write_new(file, Access::Private, |out| {
+                out.write_all(secret.as_bytes())
+            })
+            .map(|()| new)
         }
         Err(error) => Err(error),
     };
@@ -131,16 +136,6 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
         ))
         .with_hint("name another file with --key, or omit it to use a temporary identity")
     })
-}
-
-/// Creates a file that, on Unix, only its owner can read. A crash leaves it complete or missing.
-fn create_secret_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    // The temporary path is absolute, and both must be on one mount.
-    file.persist_noclobber(std::path::absolute(path)?)?;
-    Ok(())
 }
 
 async fn run(args: Args) -> Result<(), Error> {

@@ -14,6 +14,7 @@ use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
 use interbot_host::Address;
+use interbot_os::files::{self, Access};
 use interbot_ws2p::{Document, DocumentKind, PubKey, Reachability, format_pubsec, parse_pubsec};
 
 use crate::dialler::parse_url;
@@ -180,7 +181,9 @@ impl Options {
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let identity = Identity::from_seed(seed);
-                create_secret_file(&self.key, format_pubsec(&identity).as_bytes())
+                let secret = format_pubsec(&identity);
+                let write = |file: &mut fs::File| file.write_all(secret.as_bytes());
+                files::write_new(&self.key, Access::Private, write)
                     .map_err(|error| invalid_file(&self.key, error))?;
                 eprintln!("created a new key in {}", self.key.display());
                 Ok(identity)
@@ -199,14 +202,4 @@ impl Options {
             Document::from_json(DocumentKind::Block, line, &self.currency, &RustCrypto)
         })
     }
-}
-
-/// Creates a file that, on Unix, only its owner can read. A crash leaves it complete or missing.
-fn create_secret_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    // The temporary path is absolute, and both must be on one mount.
-    file.persist_noclobber(std::path::absolute(path)?)?;
-    Ok(())
 }

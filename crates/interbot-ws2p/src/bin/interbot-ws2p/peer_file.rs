@@ -1,14 +1,14 @@
 //! The file of `--peers`, which keeps the known peers across restarts (WS-39).
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
 use interbot::Instant;
 use interbot::api::Error;
+use interbot_os::files::{self, Access};
 use interbot_ws2p::{MAX_PEER_DOCUMENT_LEN, MAX_PEERS, Ws2p};
-use tempfile::NamedTempFile;
 
 use crate::options::invalid_file;
 
@@ -75,7 +75,7 @@ impl PeerFile {
         }
 
         let content: String = node.stored_peers().map(|line| line + "\n").collect();
-        let result = replace(&self.path, &content);
+        let result = files::replace(&self.path, Access::Usual, content.as_bytes());
         match &result {
             Ok(()) => self.saved_revision = node.peers_revision(),
             Err(_) if self.is_failing => {}
@@ -107,14 +107,4 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
         File::create(path)?;
     }
     path.canonicalize().or_else(|_| path::absolute(path))
-}
-
-/// Replaces a file so that a crash leaves either the old content or the new one.
-fn replace(path: &Path, content: &str) -> io::Result<()> {
-    let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut file = NamedTempFile::new_in(directory)?;
-    file.write_all(content.as_bytes())?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    Ok(())
 }
