@@ -298,6 +298,19 @@ fn error_about_a_malformed_tls_key_does_not_quote_it() {
 }
 
 #[test]
+#[cfg(unix)]
+fn peer_and_server_exit_cleanly_on_sigterm() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut server, url) = Program::server(directory.path());
+    let arguments = ["--name=ann", "--key=ann.key", "--server", &url];
+    let mut ann = Program::start(directory.path(), &arguments);
+    assert_eq!(ann.next()["event"], "registered");
+
+    interbot_testkit::process::terminate(&mut ann.child);
+    interbot_testkit::process::terminate(&mut server.child);
+}
+
+#[test]
 fn cut_from_the_records_is_reported() {
     let directory = temp_directory("cut");
     let (_server, url) = Program::server(&directory);

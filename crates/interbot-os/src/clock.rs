@@ -33,6 +33,12 @@ impl Clock {
     pub fn until(&self, deadline: Instant) -> Duration {
         deadline.since(self.now().instant)
     }
+
+    /// Waits for `deadline`. If the computer sleeps meanwhile, this ends late.
+    #[cfg(feature = "tokio")]
+    pub async fn sleep_until(&self, deadline: Instant) {
+        tokio::time::sleep(self.until(deadline)).await;
+    }
 }
 
 /// Reads a monotonic clock that counts the time in which the computer sleeps. On Linux and macOS,

@@ -6,11 +6,12 @@ mod clock;
 pub mod files;
 #[cfg(feature = "tokio")]
 mod signals;
+pub mod stdin;
 pub mod terminal;
 
 pub use clock::Clock;
 #[cfg(feature = "tokio")]
-pub use signals::shutdown_signal;
+pub use signals::{shutdown_signal, termination_signal};
 
 /// Returns 32 bytes from the operating system's random number generator.
 ///

@@ -16,7 +16,17 @@ use std::io;
 ///
 /// Panics outside a tokio runtime.
 pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    let mut signals = listen()?;
+    any_signal(is_hangup_ignored() != Some(true))
+}
+
+/// Like [`shutdown_signal`], but leaves SIGHUP alone on systems other than Linux, so that `nohup`
+/// works there too.
+pub fn termination_signal() -> io::Result<impl Future<Output = ()> + Send> {
+    any_signal(is_hangup_ignored() == Some(false))
+}
+
+fn any_signal(includes_hangup: bool) -> io::Result<impl Future<Output = ()> + Send> {
+    let mut signals = listen(includes_hangup)?;
     Ok(std::future::poll_fn(move |cx| {
         let is_signalled = signals
             .iter_mut()
@@ -30,9 +40,9 @@ pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
 }
 
 #[cfg(unix)]
-fn listen() -> io::Result<Vec<tokio::signal::unix::Signal>> {
+fn listen(includes_hangup: bool) -> io::Result<Vec<tokio::signal::unix::Signal>> {
     use tokio::signal::unix::{SignalKind, signal};
-    let hangup = (!is_hangup_ignored()).then(SignalKind::hangup);
+    let hangup = includes_hangup.then(SignalKind::hangup);
     [SignalKind::interrupt(), SignalKind::terminate()]
         .into_iter()
         .chain(hangup)
@@ -41,17 +51,18 @@ fn listen() -> io::Result<Vec<tokio::signal::unix::Signal>> {
 }
 
 #[cfg(windows)]
-fn listen() -> io::Result<Vec<tokio::signal::windows::CtrlC>> {
+fn listen(_includes_hangup: bool) -> io::Result<Vec<tokio::signal::windows::CtrlC>> {
     Ok(vec![tokio::signal::windows::ctrl_c()?])
 }
 
-/// Returns `true` if the process ignores SIGHUP, as under `nohup`. Installing a handler would undo
-/// that. The result is `false` on systems without Linux's `/proc`.
-#[cfg(unix)]
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+/// Returns whether the process ignores SIGHUP, as under `nohup`. Installing a handler would undo
+/// that. The result is `None` on systems without Linux's `/proc`.
+fn is_hangup_ignored() -> Option<bool> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u64::from_str_radix(mask.trim(), 16).ok()?;
     // SIGHUP is signal 1, the lowest bit.
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & 1 != 0)
+    Some(mask & 1 != 0)
 }

@@ -1,4 +1,4 @@
-//! Text from and for the terminal.
+//! Makes a stranger's text safe for a terminal.
 
 use std::fmt::Write;
 

@@ -306,6 +306,19 @@ fn client_starts_after_a_kill_while_it_created_its_key() {
 }
 
 #[test]
+#[cfg(unix)]
+fn client_leaves_its_channel_on_sigterm() {
+    let dir = tempfile::tempdir().unwrap();
+    let ann = Terminal::open("ann", &dir.path().join("ann"), &["--listen", "127.0.0.1:0"]);
+    let network = ["--listen", "127.0.0.1:0", "--dial", &ann.address];
+    let mut bob = Terminal::open("bob", &dir.path().join("bob"), &network);
+    ann.wait_for_members(2);
+
+    interbot_testkit::process::terminate(&mut bob.child);
+    ann.wait_for_members(1);
+}
+
+#[test]
 fn dialled_address_that_does_not_respond_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -13,3 +13,12 @@ pub fn capture_stderr(child: &mut Child) {
         }
     });
 }
+
+/// Sends SIGTERM to `child`, and asserts that it exits with success.
+#[cfg(unix)]
+pub fn terminate(child: &mut Child) {
+    use rustix::process::{Pid, Signal, kill_process};
+    kill_process(Pid::from_child(child), Signal::TERM).expect("the program runs");
+    let status = child.wait().expect("the program exits");
+    assert!(status.success(), "{status}");
+}

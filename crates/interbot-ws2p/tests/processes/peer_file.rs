@@ -212,6 +212,21 @@ fn failed_save_is_reported_and_retried() {
 }
 
 #[test]
+#[cfg(unix)]
+fn peers_are_saved_on_sigterm() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("missing/peers");
+    let hub = NodeProcess::start(dir.path(), "hub", &[]);
+    let mut node = start(dir.path(), &path, &["--dial", &hub.v1()]);
+    node.wait_for_diagnostic("cannot save the peers");
+
+    // The next regular attempt is a second away.
+    fs::create_dir(dir.path().join("missing")).unwrap();
+    interbot_testkit::process::terminate(&mut node.child);
+    assert!(fs::read_to_string(path).unwrap().contains(&hub.key));
+}
+
+#[test]
 fn node_without_any_way_to_a_peer_does_not_start() {
     assert_fails("--key key --peers peers", "no peer to dial");
 }

@@ -4,7 +4,6 @@ mod commands;
 mod node;
 mod output;
 
-use std::io::{self, BufRead};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,9 +14,10 @@ use interbot::api::{Error, ErrorKind};
 use interbot::{BotId, CommunityId};
 use interbot_cluster::{ClusterConfig, Host, MAX_CLUSTER_SIZE, MAX_NAME_LEN};
 use interbot_host::transport::TcpTransport;
-use interbot_host::{DataDir, MemoryStorage, reachable_address, shutdown_signal};
+use interbot_host::{DataDir, MemoryStorage, reachable_address};
+use interbot_os::stdin::read_lines;
+use interbot_os::termination_signal;
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use crate::node::Node;
 use crate::output::Output;
@@ -96,7 +96,7 @@ async fn main() -> ExitCode {
 
 async fn run(Cli { command, json }: Cli) -> Result<(), Error> {
     let output = Output { json };
-    let stop = shutdown_signal().map_err(|error| Error::new(ErrorKind::Io, error))?;
+    let stop = termination_signal().map_err(|error| Error::new(ErrorKind::Io, error))?;
     let work = async {
         match command {
             Command::Relay { common, listen } => run_relay(common, &listen, output).await,
@@ -147,7 +147,7 @@ async fn run_node(args: NodeArgs, output: Output) -> Result<(), Error> {
         json!({"id": id.to_string(), "address": local.to_string()}),
         &format!("listening on {local} as {id}; type /help for the commands"),
     )?;
-    Node::new(host, id, output).run(read_lines()).await
+    Node::new(host, id, output).run(read_lines(1)).await
 }
 
 fn bind(address: &str) -> Result<(TcpTransport, SocketAddr), Error> {
@@ -173,16 +173,6 @@ async fn resolve_relay(text: &str) -> Result<(BotId, SocketAddr), Error> {
     let address = resolved.min_by_key(SocketAddr::is_ipv6);
     let address = address.ok_or_else(|| error(&"the host has no address"))?;
     Ok((id, address))
-}
-
-/// Reads standard input on a thread of its own, because such a read cannot be cancelled.
-fn read_lines() -> mpsc::Receiver<String> {
-    let (sender, lines) = mpsc::channel(1);
-    std::thread::spawn(move || {
-        let mut lines = io::stdin().lock().split(b'\n').map_while(Result::ok);
-        lines.try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).into()))
-    });
-    lines
 }
 
 fn parse_name(name: &str) -> Result<String, String> {

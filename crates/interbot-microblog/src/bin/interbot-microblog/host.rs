@@ -1,7 +1,7 @@
 //! Runs a peer: its socket, its storage, and the terminal or JSON interface.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,17 @@ use interbot_microblog::{
     BlogAction, BlogConfig, BlogEvent, BlogHash, BlogName, BlogPeerState, BlogPost, BlogRequest,
     Microblog,
 };
+use interbot_os::stdin::read_lines;
+use interbot_os::{Clock, random_seed, termination_signal};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::https::{Https, Response};
-use crate::net::{Clock, Socket};
+use crate::net::Socket;
 use crate::storage::ItemLog;
 use crate::timeline::{Timeline, sanitize};
-use crate::{Failure, Options, failure, random, read_key};
+use crate::{Failure, Options, failure, read_key};
 
 const HELP: &str = "\
 Each line that you type is published as a post. Commands:
@@ -72,7 +74,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         requests: JoinSet::new(),
         last_request_error: None,
         storage: ItemLog::open(storage_path.as_ref(), std::io::stderr())?,
-        blog: Microblog::new(config, key, random()?, clock.now()),
+        blog: Microblog::new(config, key, random_seed(), clock.now()),
         synced: BTreeSet::new(),
         timeline: (!options.json).then(Timeline::default),
     };
@@ -86,30 +88,14 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         host.blog.publish(clock.now(), text, None)?;
     }
 
-    host.run_loop(&mut read_lines()).await
-}
-
-/// Reads lines from standard input on a separate thread, because the read cannot be cancelled.
-fn read_lines() -> mpsc::Receiver<String> {
-    let (lines, input) = mpsc::channel(64);
-    std::thread::spawn(move || {
-        for line in std::io::stdin().lock().split(b'\n').map_while(Result::ok) {
-            if lines
-                .blocking_send(String::from_utf8_lossy(&line).trim_end().into())
-                .is_err()
-            {
-                break;
-            }
-        }
-    });
-    input
+    host.run_loop(&mut read_lines(MAX_BATCH)).await
 }
 
 impl Host {
     async fn run_loop(&mut self, input: &mut mpsc::Receiver<String>) -> Result<(), Failure> {
         let mut buffer = vec![0; 65_536];
         // Create the future once. A new one per iteration could miss a signal.
-        let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+        let mut stop = std::pin::pin!(termination_signal()?);
 
         loop {
             self.drain_actions().await?;
@@ -123,15 +109,16 @@ impl Host {
                     self.handle_response(&request, response)?;
                 }
                 Some(line) = input.recv() => {
+                    let line = line.trim_end();
                     if line == "/quit" && self.timeline.is_some() {
                         return Ok(());
                     }
-                    self.handle_line(&line)?;
+                    self.handle_line(line)?;
                 }
                 () = self.clock.sleep_until(wake_at) => {
                     self.blog.handle_timeout(self.clock.now());
                 }
-                interrupted = &mut interrupt => return Ok(interrupted?),
+                () = &mut stop => return Ok(()),
             }
         }
     }

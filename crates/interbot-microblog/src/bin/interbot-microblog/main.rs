@@ -18,6 +18,8 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
 use interbot_os::files::{self, Access};
+use interbot_os::random_seed;
+use interbot_os::stdin::is_standard_input;
 
 /// A fatal error, with a message for the user.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -88,17 +90,7 @@ struct Options {
 
 /// Refuses a file that is standard input, because a peer would publish its content.
 fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
-    // The file has many names, such as `/dev/fd/0`, and its own if the input is redirected from it.
-    #[cfg(unix)]
-    let is_same_file = {
-        use std::os::unix::fs::MetadataExt;
-        let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        id(&path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin")))
-    };
-    #[cfg(not(unix))]
-    let is_same_file = false;
-
-    if is_same_file || path == Path::new("-") {
+    if is_standard_input(&path) {
         return Err("the lines of standard input are published as posts; name another file");
     }
     Ok(path)
@@ -129,7 +121,7 @@ async fn main() -> ExitCode {
 fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let bytes = random()?;
+            let bytes = random_seed();
             create_file(path, &bytes, Access::Private)?;
             bytes.to_vec()
         }
@@ -157,11 +149,4 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
 fn create_file(path: &Path, bytes: &[u8], access: Access) -> Result<(), Failure> {
     let written = files::write_new(path, access, |file| file.write_all(bytes));
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)
-}
-
-fn random() -> Result<[u8; 32], Failure> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
-    Ok(bytes)
 }

@@ -1,34 +1,10 @@
-//! The clock and the UDP socket, shared by the peer and the server.
+//! The UDP socket, shared by the peer and the server.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::SystemTime;
 
-use interbot::{Instant, Now};
 use tokio::net::UdpSocket;
 
 use crate::{Failure, failure};
-
-/// The system's monotonic clock and wall clock.
-#[derive(Clone, Copy)]
-pub(crate) struct Clock(std::time::Instant);
-
-impl Clock {
-    pub(crate) fn start() -> Self {
-        Self(std::time::Instant::now())
-    }
-
-    pub(crate) fn now(&self) -> Now {
-        let nanos = u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        Now {
-            instant: Instant::from_nanos(nanos),
-            wall: SystemTime::now().into(),
-        }
-    }
-
-    pub(crate) async fn sleep_until(&self, deadline: Instant) {
-        tokio::time::sleep(deadline.since(self.now().instant)).await;
-    }
-}
 
 /// A UDP socket that accepts IPv4 destinations even if it is bound to an IPv6 address.
 pub(crate) struct Socket {

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use interbot::Instant;
+use interbot_os::Clock;
 use interbot_ptpchat::{Attachment, ChatNode, Guid, Ptpchat, PtpchatAction, PtpchatEvent as Event};
 use serde_json::{Value, json};
 
 use crate::dials::Dial;
 use crate::net::{Input, Net};
-use crate::{Args, Clock, io_error};
+use crate::{Args, io_error};
 
 /// Maximum number of held messages, and of attachments that can be saved.
 pub(crate) const MAX_PENDING: usize = 100;

@@ -9,20 +9,22 @@ mod dials;
 mod net;
 
 use std::fs;
-use std::io::{self, BufRead, Write};
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use chat::Chat;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Parser, ValueEnum};
+use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot::{Identity, Now};
 use interbot_os::files::{self, Access};
+use interbot_os::stdin::{is_standard_input, read_lines};
+use interbot_os::{Clock, random_seed, termination_signal};
 use interbot_ptpchat::{ChatTransport, Ptpchat, PtpchatConfig};
 use net::Net;
 
@@ -76,17 +78,7 @@ enum Transport {
 
 /// Refuses a file that is standard input, because the key would be sent to the channel.
 fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
-    // The file has many names, such as `/dev/fd/0`, and its own if the input is redirected from it.
-    #[cfg(unix)]
-    let is_same_file = {
-        use std::os::unix::fs::MetadataExt;
-        let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        id(&path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin")))
-    };
-    #[cfg(not(unix))]
-    let is_same_file = false;
-
-    if is_same_file || path == Path::new("-") {
+    if is_standard_input(&path) {
         return Err("the lines of standard input are sent as messages; name another file");
     }
     Ok(path)
@@ -105,16 +97,10 @@ fn io_error(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Io, message)
 }
 
-fn random_seed() -> Result<[u8; 32], Error> {
-    let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(io_error)?;
-    Ok(seed)
-}
-
 /// Reads the identity from `file`, or generates one and saves it there if the file does not exist.
 /// Without a file, returns a temporary identity.
 fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
-    let new = Identity::from_seed(random_seed()?);
+    let new = Identity::from_seed(random_seed());
     let Some(file) = file else { return Ok(new) };
 
     let identity = match fs::read_to_string(file) {
@@ -155,12 +141,12 @@ async fn run(args: Args) -> Result<(), Error> {
     let mut config = PtpchatConfig::new(transport, &args.name);
     config.target_neighbours = TARGET_NEIGHBOURS;
     config.port = Some(address.port());
-    let clock = Clock(Instant::now());
+    let clock = Clock::start();
     let mut node = Ptpchat::new(
         Arc::new(RustCrypto),
         &identity,
         config,
-        random_seed()?,
+        random_seed(),
         clock.now(),
     );
 
@@ -182,28 +168,17 @@ async fn run(args: Args) -> Result<(), Error> {
 
 /// Runs the chat until the user quits, and then leaves all channels.
 async fn converse(chat: &mut Chat, address: SocketAddr) -> io::Result<()> {
+    // Create the future once, so that a signal between two iterations is not lost.
+    let mut stop = std::pin::pin!(termination_signal()?);
     chat.start(address)?;
 
-    let (line_sender, mut lines) = tokio::sync::mpsc::channel(1);
-    std::thread::spawn(move || {
-        for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
-            let line = String::from_utf8_lossy(&line)
-                .trim_end_matches('\r')
-                .to_owned();
-            if line_sender.blocking_send(line).is_err() {
-                break;
-            }
-        }
-    });
-
-    // Create the future once, so that a signal between two iterations is not lost.
-    let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+    let mut lines = read_lines(1);
     while !chat.is_quitting {
         chat.execute_actions().await?;
         tokio::select! {
             () = chat.handle_next_input() => {}
             Some(line) = lines.recv() => chat.handle_line(&line)?,
-            _ = &mut interrupt => break,
+            () = &mut stop => break,
         }
     }
 
@@ -211,7 +186,7 @@ async fn converse(chat: &mut Chat, address: SocketAddr) -> io::Result<()> {
         tokio::select! {
             result = finish_messages(chat) => result?,
             () = tokio::time::sleep(QUIT_TIMEOUT) => {}
-            _ = interrupt => {}
+            () = stop => {}
         }
     }
 
@@ -237,23 +212,5 @@ async fn finish_messages(chat: &mut Chat) -> io::Result<()> {
             return Ok(());
         }
         chat.handle_next_input().await;
-    }
-}
-
-/// The clocks of the state machine. Holds the origin of the monotonic one.
-#[derive(Clone, Copy)]
-struct Clock(Instant);
-
-impl Clock {
-    fn now(self) -> Now {
-        let instant = interbot::Instant::ZERO + self.0.elapsed();
-        Now {
-            instant,
-            wall: SystemTime::now().into(),
-        }
-    }
-
-    async fn sleep_until(self, deadline: interbot::Instant) {
-        tokio::time::sleep(deadline.since(self.now().instant)).await;
     }
 }

@@ -20,6 +20,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
+use interbot_os::{Clock, random_seed, termination_signal};
 use interbot_ws2p::{
     Document, Follower, FollowerEvent, PeerCard, PubKey, Ws2p, Ws2pAction, Ws2pEvent,
 };
@@ -32,7 +33,7 @@ use crate::dialler::{Dialler, parse_url};
 use crate::options::Options;
 use crate::peer_file::{PeerFile, SAVE_INTERVAL};
 use crate::report::Reporter;
-use crate::sockets::{Clock, Input, Writer};
+use crate::sockets::{Input, Writer};
 
 /// Capacity of the input queue. When it is full, the socket tasks wait. It is small, because an
 /// input can have 8 MiB, or cause a response of that size.
@@ -65,9 +66,7 @@ async fn run(options: Options) -> Result<(), Error> {
     let blocks = options.blocks()?;
     members.extend(blocks.iter().map(Document::issuer));
 
-    let mut seeds = [[0; 32]; 2];
-    getrandom::fill(seeds.as_flattened_mut()).map_err(|error| Error::new(ErrorKind::Io, error))?;
-    let identity = options.identity(seeds[0])?;
+    let identity = options.identity()?;
     let key = PubKey::from_identity(&identity);
     let reporter = Reporter::new(options.json);
 
@@ -82,16 +81,11 @@ async fn run(options: Options) -> Result<(), Error> {
     }
 
     let clock = Clock::start();
+    let now = clock.now().instant;
     let mut host = Host {
-        node: Ws2p::new(
-            Arc::new(RustCrypto),
-            &identity,
-            config,
-            seeds[1],
-            clock.now(),
-        ),
+        node: Ws2p::new(Arc::new(RustCrypto), &identity, config, random_seed(), now),
         reporter,
-        follower: Follower::new(clock.now()),
+        follower: Follower::new(now),
         writers: HashMap::new(),
         configured: configured().map(|url| (url.clone(), None)).collect(),
         dialled: HashMap::new(),
@@ -101,19 +95,20 @@ async fn run(options: Options) -> Result<(), Error> {
         clock,
     };
 
-    host.follower
-        .load_blocks(clock.now(), &mut host.node, blocks);
-    host.node.set_members(clock.now(), members);
+    host.follower.load_blocks(now, &mut host.node, blocks);
+
+    // Loading a long chain takes a while.
+    let now = clock.now().instant;
+    host.node.set_members(now, members);
     for url in &options.dial {
-        host.follower.add_source(clock.now(), &mut host.node, url);
+        host.follower.add_source(now, &mut host.node, url);
     }
     for url in &options.dial_v2 {
-        host.follower
-            .add_source_v2(clock.now(), &mut host.node, url);
+        host.follower.add_source_v2(now, &mut host.node, url);
     }
 
     if let Some(path) = &options.peers {
-        host.peer_file = Some(PeerFile::load(path, clock.now(), &mut host.node)?);
+        host.peer_file = Some(PeerFile::load(path, now, &mut host.node)?);
         let count = host.node.stored_peers().count();
         if count == 0 && host.configured.is_empty() && local.is_none() {
             return Err(options::invalid_file(path, "no peer to dial")
@@ -131,16 +126,19 @@ async fn run(options: Options) -> Result<(), Error> {
     let mut save = tokio::time::interval(SAVE_INTERVAL);
     save.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Create the future once, so that a signal between two iterations is not lost.
-    let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+    let stop = termination_signal().map_err(|error| Error::new(ErrorKind::Io, error))?;
+    let mut stop = std::pin::pin!(stop);
     loop {
         tokio::select! {
             Some(input) = queue.recv() => host.handle_input(input),
-            () = clock.sleep_until(host.node.wake_at()) => host.node.handle_timeout(clock.now()),
+            () = clock.sleep_until(host.node.wake_at()) => {
+                host.node.handle_timeout(clock.now().instant);
+            }
             () = clock.sleep_until(host.follower.wake_at()) => {
-                host.follower.handle_timeout(clock.now(), &mut host.node);
+                host.follower.handle_timeout(clock.now().instant, &mut host.node);
             }
             _ = save.tick(), if host.peer_file.is_some() => host.save_peers(),
-            _ = &mut interrupt => break,
+            () = &mut stop => break,
         }
         host.drain();
     }
@@ -197,7 +195,7 @@ struct Host {
 
 impl Host {
     fn handle_input(&mut self, input: Input) {
-        let now = self.clock.now();
+        let now = self.clock.now().instant;
         match input {
             Input::Accepted(socket, is_v2) => {
                 let accept = if is_v2 {
@@ -268,7 +266,7 @@ impl Host {
                 } => {
                     self.reporter.request(&key, query.name());
                     self.node.reply_from_store(
-                        self.clock.now(),
+                        self.clock.now().instant,
                         link,
                         &request,
                         query,
@@ -346,7 +344,7 @@ impl Host {
             } => {
                 self.reporter.connected(key, *is_dialled);
                 if self.peer_file.is_some() {
-                    self.node.request_peers(self.clock.now(), *link);
+                    self.node.request_peers(self.clock.now().instant, *link);
                 }
             }
             Ws2pEvent::Disconnected {
@@ -370,7 +368,7 @@ impl Host {
             _ => {}
         }
 
-        let now = self.clock.now();
+        let now = self.clock.now().instant;
         self.follower.handle_event(now, &mut self.node, event);
     }
 }

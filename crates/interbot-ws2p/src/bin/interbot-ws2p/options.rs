@@ -173,14 +173,14 @@ impl Options {
         }
     }
 
-    /// Reads the key file or, if there is none, creates it with the key for `seed`.
-    pub(crate) fn identity(&self, seed: [u8; 32]) -> Result<Identity, Error> {
+    /// Reads the key file or, if there is none, creates it with a new key.
+    pub(crate) fn identity(&self) -> Result<Identity, Error> {
         match fs::read_to_string(&self.key).map(zeroize::Zeroizing::new) {
             Ok(text) => parse_pubsec(&text).map_err(|error| {
                 invalid_file(&self.key, error).with_hint("name a new file to create a key")
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let identity = Identity::from_seed(seed);
+                let identity = Identity::from_seed(interbot_os::random_seed());
                 let secret = format_pubsec(&identity);
                 let write = |file: &mut fs::File| file.write_all(secret.as_bytes());
                 files::write_new(&self.key, Access::Private, write)

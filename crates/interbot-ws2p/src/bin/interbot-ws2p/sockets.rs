@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
-use interbot::{Instant, LinkId};
+use interbot::LinkId;
 use interbot_ws2p::MAX_RESPONSE_LEN;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -38,26 +38,6 @@ pub(crate) enum Input {
     Closed(LinkId),
     /// An HTTP client wants the HEAD table as JSON.
     HeadsRequested(oneshot::Sender<String>),
-}
-
-/// A monotonic clock that starts at zero.
-#[derive(Clone, Copy)]
-pub(crate) struct Clock(std::time::Instant);
-
-impl Clock {
-    pub(crate) fn start() -> Self {
-        Self(std::time::Instant::now())
-    }
-
-    pub(crate) fn now(self) -> Instant {
-        Instant::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
-    }
-
-    /// Waits until this clock reaches `deadline`.
-    pub(crate) async fn sleep_until(self, deadline: Instant) {
-        let deadline = self.0 + Duration::from_nanos(deadline.as_nanos());
-        tokio::time::sleep_until(deadline.into()).await;
-    }
 }
 
 /// The frames of a link that are not yet completely sent.
