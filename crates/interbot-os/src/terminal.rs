@@ -2,22 +2,39 @@
 
 use std::fmt::Write;
 
+/// Returns `true` if `character` can control a terminal, break a line or override the direction of
+/// the text after it.
+fn is_disruptive(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{206f}')
+}
+
 /// Returns `true` if `character` can control a terminal, break a line, reorder text or hide in it.
 /// Joiners are permitted, because emoji and several scripts need them.
 #[must_use]
 pub fn is_unsafe(character: char) -> bool {
-    character.is_control()
+    is_disruptive(character)
         || matches!(character,
-            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
+            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}'..='\u{2065}'
+            | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
 }
 
 /// Returns `text` as one line that is safe to display, with unsafe characters as Rust escapes.
 #[must_use]
 pub fn escape(text: &str) -> String {
+    escape_where(text, is_unsafe)
+}
+
+/// Like [`escape`], but for a chat message or a post. It keeps the characters that are merely
+/// invisible, because right-to-left text, Thai and some flags need them.
+#[must_use]
+pub fn escape_prose(text: &str) -> String {
+    escape_where(text, is_disruptive)
+}
+
+fn escape_where(text: &str, needs_escape: fn(char) -> bool) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if is_unsafe(character) {
+        if needs_escape(character) {
             escaped.extend(character.escape_default());
         } else {
             escaped.push(character);
@@ -52,6 +69,27 @@ mod tests {
     #[test]
     fn escape_replaces_control_and_bidi_characters() {
         assert_eq!(escape(HOSTILE), r"süß\n\u{1b}[2J\u{9b}\u{202e}\u{e0041}");
+    }
+
+    #[test]
+    fn prose_keeps_emoji_and_direction_marks_but_no_override() {
+        let family = "👩\u{200d}👧";
+        let wales = "🏴\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}";
+        for text in [
+            family,
+            wales,
+            "שלום!\u{200f}",
+            "می\u{200c}روم",
+            "ไป\u{200b}มา",
+        ] {
+            assert_eq!(escape_prose(text), text);
+        }
+
+        let hostile = "\r\u{1b}[2J\u{9b}\u{2028}\u{202e}\u{2067}";
+        assert_eq!(
+            escape_prose(hostile),
+            r"\r\u{1b}[2J\u{9b}\u{2028}\u{202e}\u{2067}"
+        );
     }
 
     #[test]

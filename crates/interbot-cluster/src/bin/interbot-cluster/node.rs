@@ -9,11 +9,12 @@ use interbot::api::{Error, ErrorKind};
 use interbot_cluster::{
     Cluster, ClusterError, ClusterEvent, Directory, Host, HostEvent, MIN_BALLOTS,
 };
+use interbot_os::terminal::escape_prose;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::output::{Output, printable};
+use crate::output::Output;
 
 /// How long a node that quits waits for its messages to be acknowledged.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -167,7 +168,7 @@ impl Node {
                 self.output.emit(
                     "message",
                     json!({"id": friend.to_string(), "handle": name, "text": text}),
-                    &format!("<{name}> {}", printable(&text)),
+                    &format!("<{name}> {}", escape_prose(&text)),
                 )
             }
             _ => Ok(()),

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use interbot::api::{Error, ErrorKind};
+use interbot_os::terminal::escape_json;
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy)]
@@ -15,7 +16,7 @@ impl Output {
     pub(crate) fn emit(self, event: &str, mut fields: Value, text: &str) -> Result<(), Error> {
         fields["event"] = event.into();
         let result = if self.json {
-            writeln!(io::stdout(), "{fields}")
+            writeln!(io::stdout(), "{}", escape_json(&fields.to_string()))
         } else {
             writeln!(io::stdout(), "{text}")
         };
@@ -27,9 +28,4 @@ impl Output {
         let fields = json!({"message": error.message, "hint": error.hint});
         self.emit("error", fields, &format!("{error:#}"))
     }
-}
-
-/// Replaces control characters, with which a peer could forge lines or control the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }

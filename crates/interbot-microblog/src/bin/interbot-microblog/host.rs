@@ -11,6 +11,7 @@ use interbot_microblog::{
     Microblog,
 };
 use interbot_os::stdin::read_lines;
+use interbot_os::terminal::{escape, escape_json};
 use interbot_os::{Clock, random_seed, termination_signal};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -19,7 +20,7 @@ use tokio::task::JoinSet;
 use crate::https::{Https, Response};
 use crate::net::Socket;
 use crate::storage::ItemLog;
-use crate::timeline::{Timeline, sanitize};
+use crate::timeline::Timeline;
 use crate::{Failure, Options, failure, read_key};
 
 const HELP: &str = "\
@@ -143,7 +144,7 @@ impl Host {
             writeln!(
                 std::io::stderr(),
                 "warning: request failed: {}\nhint: {hint}",
-                sanitize(cause)
+                escape(cause)
             )?;
         }
         self.last_request_error = error;
@@ -302,7 +303,7 @@ impl Host {
                 let message = format!(
                     "the server refused to register {}: {}",
                     self.name,
-                    sanitize(&reason)
+                    escape(&reason)
                 );
                 return Err(failure(
                     message,
@@ -322,11 +323,12 @@ impl Host {
                     "reply_to": post.reply_to.map(|hash| hash.to_string()),
                     "text": post.text,
                 });
-                event.to_string()
+                escape_json(&event.to_string())
             }
             (BlogEvent::KeyChanged { peer, key }, None) => {
                 let key = key.map(|key| key.to_string());
-                json!({ "event": "key_changed", "peer": peer.as_str(), "key": key }).to_string()
+                let event = json!({ "event": "key_changed", "peer": peer.as_str(), "key": key });
+                escape_json(&event.to_string())
             }
             (BlogEvent::Registered, None) => {
                 json!({ "event": "registered", "name": self.name.as_str() }).to_string()
@@ -362,7 +364,7 @@ fn describe(event: &BlogEvent) -> String {
             "The server is not responding, or has no room for another name; retrying.".into()
         }
         BlogEvent::KeyChanged { peer, key } => {
-            let peer = sanitize(peer.as_str());
+            let peer = escape(peer.as_str());
             let change = if key.is_some() { "another" } else { "no" };
             format!(
                 "Warning: the server now lists {change} key for {peer}, so further posts may be \
@@ -370,7 +372,7 @@ fn describe(event: &BlogEvent) -> String {
             )
         }
         BlogEvent::Peers(names) => {
-            let names: Vec<String> = names.iter().map(|name| sanitize(name.as_str())).collect();
+            let names: Vec<String> = names.iter().map(|name| escape(name.as_str())).collect();
             format!("Peers on the server: {}", names.join(", "))
         }
         BlogEvent::PeerStateChanged { peer, state } => {
@@ -387,7 +389,7 @@ fn describe(event: &BlogEvent) -> String {
                 BlogPeerState::TooLarge => "has published more than the limit for one peer",
                 _ => "is being synchronised",
             };
-            format!("{} {state}.", sanitize(peer.as_str()))
+            format!("{} {state}.", escape(peer.as_str()))
         }
         other => format!("{other:?}"),
     }

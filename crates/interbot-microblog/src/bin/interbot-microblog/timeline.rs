@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
 
 use interbot_microblog::{BlogHash, BlogName, BlogPost};
+use interbot_os::terminal::{escape, escape_prose};
 
 /// Maximum indentation level of nested replies.
 const MAX_DEPTH: usize = 8;
@@ -53,10 +54,10 @@ impl Timeline {
         };
 
         let indent = "  ".repeat(depth);
-        let text = sanitize(&post.text);
+        let text = escape_prose(&post.text);
         format!(
             "{number:>5}  {date} {minute}  {indent}{}: {text}{reply_note}",
-            sanitize(peer.as_str())
+            escape(peer.as_str())
         )
     }
 
@@ -85,12 +86,6 @@ impl Timeline {
     }
 }
 
-/// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape
-/// sequences.
-pub(crate) fn sanitize(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,7 +104,7 @@ mod tests {
             Some(hash)
         };
         let first = add("ann", "one", None);
-        add("ann", "two\u{1b}[2J", None);
+        add("ann", "two\u{1b}[2J\u{202e}", None);
         let third = add("bob", "three", first);
         add("ann", "four", third);
         add("bob", "five", Some(BlogHash::EMPTY));
@@ -120,7 +115,7 @@ mod tests {
             "    1  2023-01-21 12:03  ann: one",
             "    3  2023-01-21 12:03    bob: three  (reply to 1)",
             "    4  2023-01-21 12:03      ann: four  (reply to 3)",
-            "    2  2023-01-21 12:03  ann: two [2J",
+            r"    2  2023-01-21 12:03  ann: two\u{1b}[2J\u{202e}",
             "    5  2023-01-21 12:03  bob: five  (reply to an unknown post)",
             "    6  2023-01-21 12:03  cleo: one",
         ];

@@ -8,6 +8,7 @@ use std::time::Duration;
 use base64::Engine;
 use interbot::Instant;
 use interbot_os::Clock;
+use interbot_os::terminal::{escape_json, escape_prose};
 use interbot_ptpchat::{Attachment, ChatNode, Guid, Ptpchat, PtpchatAction, PtpchatEvent as Event};
 use serde_json::{Value, json};
 
@@ -313,8 +314,7 @@ impl Chat {
         fields
     }
 
-    /// Prints an event as JSON, or as lines of text. Control characters in text are replaced, so
-    /// that peers cannot inject terminal escape sequences.
+    /// Prints an event as JSON, or as lines of text, escaped for a terminal.
     pub(crate) fn emit(
         &self,
         event: &str,
@@ -324,11 +324,11 @@ impl Chat {
         let mut out = io::stdout().lock();
         if self.args.json {
             fields["event"] = event.into();
-            return writeln!(out, "{fields}");
+            return writeln!(out, "{}", escape_json(&fields.to_string()));
         }
 
         for line in lines {
-            writeln!(out, "{}", line.replace(char::is_control, "\u{fffd}"))?;
+            writeln!(out, "{}", escape_prose(&line))?;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
+use interbot_os::terminal::escape;
 use interbot_os::{Clock, random_seed, termination_signal};
 use interbot_ws2p::{
     Document, Follower, FollowerEvent, PeerCard, PubKey, Ws2p, Ws2pAction, Ws2pEvent,
@@ -325,7 +326,7 @@ impl Host {
 
         let previous = self.configured.insert(url.clone(), Some(cause.into()));
         if previous.flatten().as_deref() != Some(cause) {
-            eprintln!("warning: {url}: {}; retrying", report::sanitise(cause));
+            eprintln!("warning: {url}: {}; retrying", escape(cause));
         }
     }
 

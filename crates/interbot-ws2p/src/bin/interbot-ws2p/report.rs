@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use interbot_os::terminal::{escape, escape_json};
 use interbot_ws2p::{
     DisconnectReason, Document, DocumentKind, KoReason, Obstacle, PubKey, RejectReason, SignedHead,
 };
@@ -84,16 +85,11 @@ impl Reporter {
     fn emit(&self, event: &str, mut fields: Value, text: Option<String>) {
         if self.is_json {
             fields["event"] = event.into();
-            print(&format!("{fields}\n"));
+            print(&format!("{}\n", escape_json(&fields.to_string())));
         } else if let Some(text) = text {
-            print(&format!("{}\n", sanitise(&text)));
+            print(&format!("{}\n", escape(&text)));
         }
     }
-}
-
-/// Replaces control characters, so that peers cannot inject terminal escape sequences.
-pub(crate) fn sanitise(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 /// Warns that the chain of the peer `key` cannot be used, and says what to do.
