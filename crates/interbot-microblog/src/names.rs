@@ -1,10 +1,9 @@
 //! Peer names.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use core::fmt;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use thiserror::Error;
 
 /// The name of a peer: 1 to 255 bytes of UTF-8. Control characters are excluded, because servers
@@ -40,16 +39,13 @@ impl BlogName {
     }
 
     /// Returns the name percent-encoded as a URL path segment (RFC 3986).
-    pub(super) fn escaped(&self) -> String {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-        let escape = |byte| {
-            if is_plain(byte) {
-                char::from(byte).to_string()
-            } else {
-                format!("%{byte:02X}")
-            }
-        };
-        self.0.bytes().map(escape).collect()
+    pub(super) fn escaped(&self) -> impl fmt::Display {
+        const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+            .remove(b'-')
+            .remove(b'.')
+            .remove(b'_')
+            .remove(b'~');
+        utf8_percent_encode(&self.0, RESERVED)
     }
 }
 

@@ -14,6 +14,7 @@ use interbot::Instant;
 use interbot::Rate;
 use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::{debug, redacted_debug};
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, StoredNamesError};
@@ -347,7 +348,8 @@ impl Rendezvous {
     /// Returns a peer's addresses and key as JSON, given its percent-encoded name. Returns `None`
     /// if the peer has no listed address.
     fn describe(&self, escaped: &str) -> Option<Value> {
-        let name = BlogName::new(&unescape(escaped)?).ok()?;
+        let name = percent_decode_str(escaped).decode_utf8().ok()?;
+        let name = BlogName::new(&name).ok()?;
         let listings = self
             .listings
             .iter()
@@ -441,21 +443,4 @@ impl Rendezvous {
 
 fn address_json(address: SocketAddr) -> Value {
     json!({ "ip": address.ip().to_string(), "port": address.port() })
-}
-
-/// Decodes a percent-encoded path segment. Returns `None` if it is malformed or not UTF-8.
-fn unescape(segment: &str) -> Option<String> {
-    let mut bytes = Vec::new();
-    let mut rest = segment.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => u8::from_str_radix(
-                core::str::from_utf8(&[rest.next()?, rest.next()?]).ok()?,
-                16,
-            )
-            .ok()?,
-            byte => byte,
-        });
-    }
-    String::from_utf8(bytes).ok()
 }
