@@ -402,6 +402,47 @@ fn changed_key_is_reported_again_if_the_warning_could_not_be_printed() {
     std::fs::remove_dir_all(&directory).expect("the directory exists");
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs strace, and the right to trace; .ci/run runs it"]
+fn privileged_own_posts_are_durable_before_they_are_shown_and_share_a_flush() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_server, url) = Program::server(directory.path());
+    let mut strace = Command::new("strace");
+    strace.args([
+        "-y",
+        "-s99999",
+        "-otrace",
+        "-ewrite,fsync,fdatasync",
+        PROGRAM,
+    ]);
+    let arguments = ["--name=ann", "--key=ann.key", "--server", &url];
+    let mut ann = Program::spawn(strace, directory.path(), &arguments);
+    let posts: String = (1..=500).map(|cup| format!("hot tea {cup}\n")).collect();
+    ann.type_line(&format!("{posts}/reply 500 hot tea\n/quit"));
+    ann.wait_for_text("ann: hot tea  (reply to 500)");
+    assert!(ann.child.wait().unwrap().success());
+
+    let trace = std::fs::read_to_string(directory.path().join("trace")).unwrap();
+    let mut written = 0;
+    let mut durable = 0;
+    let mut shown = 0;
+    let mut flushes = 0;
+    for call in trace.lines() {
+        if call.contains("sync(") && call.contains(".records>") {
+            durable = written;
+            flushes += 1;
+        } else if call.contains(".records>") {
+            written += call.matches("hot tea").count();
+        } else if call.contains("ann: hot tea") {
+            shown += 1;
+            assert!(shown <= durable, "post {shown} was shown too early");
+        }
+    }
+    assert_eq!(shown, 501);
+    assert!(flushes < 100, "{flushes} flushes");
+}
+
 /// The network namespaces created by `networks.sh`.
 struct Networks(Child);
 

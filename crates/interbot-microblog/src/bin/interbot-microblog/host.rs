@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ Each line that you type is published as a post. Commands:
 
 /// Maximum number of datagrams handled in a row, so that other inputs are not starved.
 const MAX_BATCH: usize = 64;
+/// Maximum number of lines that are read ahead, and whose posts share one flush to the disk.
+const MAX_BURST: usize = 1_024;
 
 struct Host {
     name: BlogName,
@@ -89,7 +92,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         host.blog.publish(clock.now(), text, None)?;
     }
 
-    host.run_loop(&mut read_lines(MAX_BATCH)).await
+    host.run_loop(&mut read_lines(MAX_BURST)).await
 }
 
 impl Host {
@@ -109,12 +112,10 @@ impl Host {
                 Some(Ok((request, response))) = self.requests.join_next() => {
                     self.handle_response(&request, response)?;
                 }
-                Some(line) = input.recv() => {
-                    let line = line.trim_end();
-                    if line == "/quit" && self.timeline.is_some() {
+                Some(first) = input.recv() => {
+                    if self.handle_burst(first, input).await?.is_break() {
                         return Ok(());
                     }
-                    self.handle_line(line)?;
                 }
                 () = self.clock.sleep_until(wake_at) => {
                     self.blog.handle_timeout(self.clock.now());
@@ -122,6 +123,32 @@ impl Host {
                 () = &mut stop => return Ok(()),
             }
         }
+    }
+
+    /// Handles the line `first`, and those that are waiting in `input` up to the first command.
+    /// Breaks if the user has quit.
+    async fn handle_burst(
+        &mut self,
+        first: String,
+        input: &mut mpsc::Receiver<String>,
+    ) -> Result<ControlFlow<()>, Failure> {
+        let waiting = std::iter::from_fn(|| input.try_recv().ok());
+        for line in std::iter::once(first).chain(waiting).take(MAX_BURST) {
+            let line = line.trim_end();
+            if self.timeline.is_none() || !line.starts_with('/') {
+                self.handle_line(line)?;
+                continue;
+            }
+
+            // A command may refer to the posts before it, or end the program.
+            self.drain_actions().await?;
+            if line == "/quit" {
+                return Ok(ControlFlow::Break(()));
+            }
+            self.handle_line(line)?;
+            break;
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Passes the result of an HTTPS request to the state machine, and prints the cause of a
@@ -167,9 +194,13 @@ impl Host {
 
     /// Performs all pending actions of the state machine. Data to persist is written to the storage
     /// log before events are shown, except that a changed key is shown first (MB-11).
+    ///
+    /// An own post is also made durable, because no other peer can restore it. Followers learn of
+    /// it only from the reply to a datagram, and none is handled before this method has returned.
     async fn drain_actions(&mut self) -> Result<(), Failure> {
         loop {
             let mut events = Vec::new();
+            let mut has_own_post = false;
             while let Some(action) = self.blog.poll() {
                 match action {
                     BlogAction::Send { to, bytes } => self.socket.send(to, &bytes).await,
@@ -183,13 +214,19 @@ impl Host {
                             (request, response)
                         });
                     }
-                    BlogAction::Persist { peer, item } => self.storage.add(&peer, &item),
+                    BlogAction::Persist { peer, item } => {
+                        has_own_post |= peer == self.name;
+                        self.storage.add(&peer, &item);
+                    }
                     BlogAction::Notify(event @ BlogEvent::KeyChanged { .. }) => self.show(event)?,
                     BlogAction::Notify(event) => events.push(event),
                 }
             }
 
             self.storage.flush()?;
+            if has_own_post {
+                self.storage.sync()?;
+            }
             if events.is_empty() {
                 return Ok(());
             }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use interbot_microblog::BlogName;
-use interbot_os::files::Access;
+use interbot_os::files::{self, Access};
 
 use crate::{Failure, create_file};
 
@@ -58,6 +58,10 @@ impl ItemLog {
             )?;
         }
 
+        // The log may be new, or a killed process may have written a post without flushing it.
+        file.sync_data().map_err(with_context)?;
+        files::sync_parent(path).map_err(with_context)?;
+
         Ok(Self {
             file,
             path: path.into(),
@@ -94,6 +98,12 @@ impl ItemLog {
             self.buffered.clear();
         }
         Ok(())
+    }
+
+    /// Makes the entries that have been written survive a power failure.
+    pub(crate) fn sync(&self) -> Result<(), Failure> {
+        let synced = self.file.sync_data();
+        Ok(synced.map_err(|error| format!("{}: {error}", self.path.display()))?)
     }
 }
 
