@@ -368,6 +368,63 @@ fn name_survives_killed_server_until_operator_frees_it() {
 }
 
 #[test]
+fn frozen_keys_names_and_records_open_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    interbot_testkit::frozen::copy_files("microblog", directory);
+    let (_server, url) = Program::server(directory);
+    let peer = |arguments: &str| {
+        let arguments: Vec<_> = arguments.split(' ').chain(["--server", &url]).collect();
+        Program::spawn(Command::new(PROGRAM), directory, &arguments)
+    };
+
+    for name in ["ann", "bob"] {
+        let mut thief = peer(&format!("--name={name} --key=thief.key"));
+        assert!(thief.lines.recv_timeout(OUTPUT_TIMEOUT).is_err());
+        assert_eq!(thief.child.wait().unwrap().code(), Some(1));
+    }
+
+    // Bob is offline, so his posts come from Ann's records.
+    let mut ann = peer("--name=ann --key=ann.key --follow=bob");
+    ann.wait_for_text("You are registered");
+    ann.type_line("/read");
+    ann.wait_for_text("bob: Who feeds the gulls?");
+    ann.wait_for_text("ann: I do.  (reply to 2)");
+    ann.wait_for_text("bob: Süß 🍵");
+    drop(ann);
+
+    // Ann knows how far she has read.
+    let bob = peer("--name=bob --key=bob.key --post=new");
+    bob.wait_for_text("You are registered");
+    let ann = peer("--name=ann --key=ann.key --follow=bob --json");
+    assert_eq!(ann.posts(1), [post("bob", "new")]);
+}
+
+#[test]
+fn frozen_records_have_the_key_of_the_followed_peer() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    interbot_testkit::frozen::copy_files("microblog", directory);
+    std::fs::remove_file(directory.join("server.key.names")).unwrap();
+    let (_server, url) = Program::server(directory);
+
+    let thief = Program::start(
+        directory,
+        &["--name=bob", "--key=thief.key", "--server", &url],
+    );
+    assert_eq!(thief.next()["event"], "registered");
+    let arguments = [
+        "--name=ann",
+        "--key=ann.key",
+        "--follow=bob",
+        "--server",
+        &url,
+    ];
+    let ann = Program::start(directory, &arguments);
+    while ann.next()["event"] != "key_changed" {}
+}
+
+#[test]
 fn changed_key_is_reported_again_if_the_warning_could_not_be_printed() {
     let directory = temp_directory("warning");
     let start = |key: &str| {

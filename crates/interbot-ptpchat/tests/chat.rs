@@ -260,6 +260,21 @@ fn key_on_standard_input_is_refused() {
 }
 
 #[test]
+fn frozen_key_yields_the_same_id() {
+    let dir = tempfile::tempdir().unwrap();
+    interbot_testkit::frozen::copy_files("ptpchat", dir.path());
+    let ann = Terminal::open(
+        "ann",
+        &dir.path().join("ann.key"),
+        &["--listen", "127.0.0.1:0"],
+    );
+    assert_eq!(
+        ann.next("channel")["members"][0],
+        "9bb9c38b-07cd-4624-b2fd-d47e8cfffb05"
+    );
+}
+
+#[test]
 fn admit_takes_an_id_and_opens_one_channel() {
     let dir = tempfile::tempdir().unwrap();
     let open = |name: &str, extra: &[&str]| {

@@ -4,6 +4,7 @@
 //! crate can use it.
 
 pub mod citations;
+pub mod frozen;
 pub mod network;
 pub mod process;
 #[cfg(unix)]

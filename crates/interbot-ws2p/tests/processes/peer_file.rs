@@ -75,6 +75,17 @@ fn restarted_node_finds_the_network_without_a_url() {
 }
 
 #[test]
+fn frozen_key_and_peers_open_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    interbot_testkit::frozen::copy_files("ws2p", dir.path());
+
+    // The file has a peer document of version 1, and a peer card of version 2.
+    let node = start(dir.path(), &dir.path().join("peers.jsonl"), &["--v2"]);
+    assert_eq!(node.key, "kdMA1f2Vr34ZdfEiGYSaTHfPWpJTYG86b2B5NVSHKCv");
+    node.wait_for_diagnostic("peers.jsonl: 2");
+}
+
+#[test]
 fn stored_peer_is_trusted_for_blocks_only_if_its_url_is_given() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("peers");
