@@ -57,6 +57,17 @@ pub fn write_new(
     sync_parent(&path)
 }
 
+/// Reads a file, or creates it as a private one with the contents `new`, and returns those.
+pub fn read_or_create_secret(path: &Path, new: &[u8]) -> io::Result<Vec<u8>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            write_new(path, Access::Private, |file| file.write_all(new))?;
+            Ok(new.into())
+        }
+        result => result,
+    }
+}
+
 /// Creates or replaces a file durably. A crash or an error leaves the old contents or the new.
 ///
 /// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced.

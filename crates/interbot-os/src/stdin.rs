@@ -1,6 +1,6 @@
 //! Standard input as a source of lines.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Reads the lines of standard input, without their line endings, up to `capacity` lines ahead.
 /// Invalid UTF-8 becomes U+FFFD. The channel closes at the end of the input, or if a read fails.
@@ -21,19 +21,23 @@ fn lines(input: impl std::io::BufRead) -> impl Iterator<Item = String> {
     lines.map(|line| String::from_utf8_lossy(&line).trim_end_matches('\r').into())
 }
 
-/// Returns `true` if `path` is `-`, or on Unix any name of the file that is standard input.
-#[must_use]
-pub fn is_standard_input(path: &Path) -> bool {
+/// Refuses a path argument that is `-`, or on Unix any name of standard input. A program that sends
+/// the lines of its input to others would otherwise publish that file, which may be its key.
+pub fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
     // The file has many names, such as `/dev/fd/0`, and its own if the input is redirected from it.
     #[cfg(unix)]
-    {
+    let is_same_file = {
         use std::os::unix::fs::MetadataExt;
         let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        if id(path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin"))) {
-            return true;
-        }
+        id(&path).is_some_and(|file| Some(file) == id(Path::new("/dev/stdin")))
+    };
+    #[cfg(not(unix))]
+    let is_same_file = false;
+
+    if is_same_file || path == Path::new("-") {
+        return Err("the lines of standard input are sent as messages or posts; name another file");
     }
-    path == Path::new("-")
+    Ok(path)
 }
 
 #[cfg(all(test, feature = "tokio"))]

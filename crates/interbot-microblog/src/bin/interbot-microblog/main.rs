@@ -8,7 +8,7 @@ mod serve;
 mod storage;
 mod timeline;
 
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
 use interbot_os::files::{self, Access};
 use interbot_os::random_seed;
-use interbot_os::stdin::is_standard_input;
+use interbot_os::stdin::refuse_standard_input;
 
 /// A fatal error, with a message for the user.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -88,14 +88,6 @@ struct Options {
     free: Option<BlogName>,
 }
 
-/// Refuses a file that is standard input, because a peer would publish its content.
-fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
-    if is_standard_input(&path) {
-        return Err("the lines of standard input are published as posts; name another file");
-    }
-    Ok(path)
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let options = Options::parse();
@@ -119,14 +111,8 @@ async fn main() -> ExitCode {
 
 /// Reads the secret key file, or creates it with a new key.
 fn read_key(path: &Path) -> Result<BlogKey, Failure> {
-    let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let bytes = random_seed();
-            create_file(path, &bytes, Access::Private)?;
-            bytes.to_vec()
-        }
-        bytes => bytes.map_err(|error| format!("{}: {error}", path.display()))?,
-    };
+    let bytes = files::read_or_create_secret(path, &random_seed())
+        .map_err(|error| format!("{}: {error}", path.display()))?;
 
     let key = bytes
         .as_slice()

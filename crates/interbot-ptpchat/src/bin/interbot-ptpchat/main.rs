@@ -8,8 +8,7 @@ mod commands;
 mod dials;
 mod net;
 
-use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,9 +21,8 @@ use clap::{Parser, ValueEnum};
 use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_os::files::{self, Access};
-use interbot_os::stdin::{is_standard_input, read_lines};
-use interbot_os::{Clock, random_seed, termination_signal};
+use interbot_os::stdin::{read_lines, refuse_standard_input};
+use interbot_os::{Clock, files, random_seed, termination_signal};
 use interbot_ptpchat::{ChatTransport, Ptpchat, PtpchatConfig};
 use net::Net;
 
@@ -76,14 +74,6 @@ enum Transport {
     Tcp,
 }
 
-/// Refuses a file that is standard input, because the key would be sent to the channel.
-fn refuse_standard_input(path: PathBuf) -> Result<PathBuf, &'static str> {
-    if is_standard_input(&path) {
-        return Err("the lines of standard input are sent as messages; name another file");
-    }
-    Ok(path)
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let Err(error) = run(Args::parse()).await else {
@@ -103,17 +93,10 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Error> {
     let new = Identity::from_seed(random_seed());
     let Some(file) = file else { return Ok(new) };
 
-    let identity = match fs::read_to_string(file) {
-        Ok(text) => Identity::from_secret_text(text.trim()).map_err(io::Error::other),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let secret = new.secret_text();
-            files::write_new(file, Access::Private, |out| {
-                out.write_all(secret.as_bytes())
-            })
-            .map(|()| new)
-        }
-        Err(error) => Err(error),
-    };
+    let stored = files::read_or_create_secret(file, new.secret_text().as_bytes());
+    let identity = stored.and_then(|bytes| {
+        Identity::from_secret_text(String::from_utf8_lossy(&bytes).trim()).map_err(io::Error::other)
+    });
 
     identity.map_err(|error| {
         io_error(format!(

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs;
-use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -14,8 +13,9 @@ use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
 use interbot_host::Address;
-use interbot_os::files::{self, Access};
+use interbot_os::{files, random_seed};
 use interbot_ws2p::{Document, DocumentKind, PubKey, Reachability, format_pubsec, parse_pubsec};
+use zeroize::Zeroizing;
 
 use crate::dialler::parse_url;
 
@@ -175,21 +175,16 @@ impl Options {
 
     /// Reads the key file or, if there is none, creates it with a new key.
     pub(crate) fn identity(&self) -> Result<Identity, Error> {
-        match fs::read_to_string(&self.key).map(zeroize::Zeroizing::new) {
-            Ok(text) => parse_pubsec(&text).map_err(|error| {
-                invalid_file(&self.key, error).with_hint("name a new file to create a key")
-            }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let identity = Identity::from_seed(interbot_os::random_seed());
-                let secret = format_pubsec(&identity);
-                let write = |file: &mut fs::File| file.write_all(secret.as_bytes());
-                files::write_new(&self.key, Access::Private, write)
-                    .map_err(|error| invalid_file(&self.key, error))?;
-                eprintln!("created a new key in {}", self.key.display());
-                Ok(identity)
-            }
-            Err(error) => Err(invalid_file(&self.key, error)),
+        let new = format_pubsec(&Identity::from_seed(random_seed()));
+        let stored = files::read_or_create_secret(&self.key, new.as_bytes());
+        let stored = Zeroizing::new(stored.map_err(|error| invalid_file(&self.key, error))?);
+        if *stored == new.as_bytes() {
+            eprintln!("created a new key in {}", self.key.display());
         }
+
+        parse_pubsec(&String::from_utf8_lossy(&stored)).map_err(|error| {
+            invalid_file(&self.key, error).with_hint("name a new file to create a key")
+        })
     }
 
     pub(crate) fn members(&self) -> Result<BTreeSet<PubKey>, Error> {
