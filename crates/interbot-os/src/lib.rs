@@ -7,6 +7,8 @@ pub mod files;
 #[cfg(feature = "tokio")]
 mod signals;
 pub mod stdin;
+#[cfg(feature = "tokio")]
+pub mod tcp;
 pub mod terminal;
 
 pub use clock::Clock;

@@ -1,8 +1,5 @@
 //! The HTTP server, which accepts WebSockets and serves the HEAD table (WS-36).
 
-use std::collections::VecDeque;
-use std::time::Duration;
-
 use hyper::body::Incoming;
 use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, UPGRADE};
 use hyper::server::conn::http1;
@@ -10,9 +7,9 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use interbot_os::tcp::serve_connections;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream};
@@ -23,10 +20,7 @@ use crate::sockets::{self, Input};
 pub(crate) const V2_SEGMENT: &str = "v2";
 /// The path of the HEAD table in Duniter's HTTP API (BMA).
 const HEADS_PATH: &str = "/network/ws2p/heads";
-/// Maximum lifetime of a connection that has not become a WebSocket.
-const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of such connections. A further one replaces the oldest, so that clients that
-/// never finish cannot lock others out.
+/// Maximum number of connections that have not become a WebSocket.
 const MAX_HTTP_CONNECTIONS: usize = 64;
 /// Maximum length in bytes of the head of a request.
 const MAX_REQUEST_LEN: usize = 16 * 1024;
@@ -35,21 +29,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Accepts connections until the program exits.
 pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
-    let mut pending = VecDeque::<JoinHandle<_>>::new();
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let connection = tokio::time::timeout(HTTP_TIMEOUT, serve(stream, inputs.clone()));
-                pending.retain(|task| !task.is_finished());
-                pending.push_back(tokio::spawn(connection));
-                for oldest in pending.drain(..pending.len().saturating_sub(MAX_HTTP_CONNECTIONS)) {
-                    oldest.abort();
-                }
-            }
-            // For example, the process is out of file descriptors.
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
+    let serve = move |stream| serve(stream, inputs.clone());
+    serve_connections(listener, MAX_HTTP_CONNECTIONS, serve).await;
 }
 
 /// Serves a connection, and passes it to the node if it becomes a WebSocket.
