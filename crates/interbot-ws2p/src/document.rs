@@ -16,7 +16,7 @@ use crate::block::content_hash;
 use crate::frame::{count_containers, parse_json};
 use crate::query::{MAX_BODY_CONTAINERS, MAX_BODY_LEN};
 use crate::text::{
-    Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
+    Blockstamp, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
 };
 
 /// The type of a document. The discriminants are Duniter's type ids.
@@ -521,7 +521,7 @@ impl<'a> JsonFields<'a> {
             }
             DocumentKind::Block => {
                 let hash = self.hash("hash")?;
-                line("InnerHash", &HashText(&self.hash("inner_hash")?));
+                line("InnerHash", &hex::encode_upper(self.hash("inner_hash")?));
                 line("Nonce", &self.number("nonce")?);
                 let stamp = Blockstamp {
                     number: self.number("number")?,

@@ -124,45 +124,21 @@ impl FromStr for Blockstamp {
 
 impl fmt::Display for Blockstamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.number, HashText(&self.hash))
+        write!(f, "{}-{}", self.number, hex::encode_upper(self.hash))
     }
 }
 
 impl fmt::Debug for Blockstamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}-{:02X}{:02X}{:02X}…",
-            self.number, self.hash[0], self.hash[1], self.hash[2]
-        )
-    }
-}
-
-/// Formats a hash as upper-case hexadecimal.
-pub(super) struct HashText<'a>(pub(super) &'a [u8; 32]);
-
-impl fmt::Display for HashText<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in self.0 {
-            write!(f, "{byte:02X}")?;
-        }
-        Ok(())
+        write!(f, "{}-{}…", self.number, hex::encode_upper(&self.hash[..3]))
     }
 }
 
 /// Parses a hash of 64 upper-case hexadecimal digits.
 pub(super) fn parse_hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
-    if text.len() != 2 * hash.len() {
-        return None;
-    }
-    for (index, byte) in text.bytes().enumerate() {
-        let digit = char::from(byte)
-            .to_digit(16)
-            .filter(|_| !byte.is_ascii_lowercase())?;
-        hash[index / 2] = hash[index / 2] << 4 | digit as u8;
-    }
-    Some(hash)
+    hex::decode_to_slice(text, &mut hash).ok()?;
+    (!text.bytes().any(|digit| digit.is_ascii_lowercase())).then_some(hash)
 }
 
 /// Parses a decimal number of at most 19 digits without leading zeros.

@@ -141,15 +141,8 @@ impl EndpointV2 {
 
         if let Some(digits) = tokens.next_if(|token| token.starts_with("0x")) {
             // The first byte may be written with a single digit.
-            let digits: Vec<u8> = digits[2..]
-                .chars()
-                .map(|digit| digit.to_digit(16).map(|nibble| nibble as u8))
-                .collect::<Option<_>>()?;
-            endpoint.api_features = digits
-                .rchunks(2)
-                .rev()
-                .map(|pair| pair.iter().fold(0, |byte, nibble| byte << 4 | nibble))
-                .collect();
+            let padding = "0".repeat(digits.len() % 2);
+            endpoint.api_features = hex::decode(padding + &digits[2..]).ok()?;
         }
 
         if let Some(ip) = tokens.peek().and_then(|token| token.parse().ok()) {
@@ -205,12 +198,7 @@ impl fmt::Display for EndpointV2 {
         match &self.api_features[..] {
             features if features.iter().all(|byte| *byte == 0) => {}
             [byte @ ..16] => write!(f, " 0x{byte:x}")?,
-            features => {
-                f.write_str(" 0x")?;
-                for byte in features {
-                    write!(f, "{byte:02x}")?;
-                }
-            }
+            features => write!(f, " 0x{}", hex::encode(features))?,
         }
 
         if let Some(ip) = self.ip_v4 {

@@ -30,11 +30,7 @@ pub(crate) struct ControlSocket {
 impl ControlSocket {
     /// Creates a pipe, and records its name in `dir`. The caller must hold the directory's lock.
     pub(super) fn bind(dir: &Path) -> io::Result<Self> {
-        let seed = crate::random_seed();
-        let suffix: String = seed[..16]
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let suffix = hex::encode(&crate::random_seed()[..16]);
         let name = format!(r"\\.\pipe\interbot-{suffix}");
         let next = ServerOptions::new()
             .first_pipe_instance(true)
