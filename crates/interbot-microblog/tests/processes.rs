@@ -500,6 +500,32 @@ fn privileged_own_posts_are_durable_before_they_are_shown_and_share_a_flush() {
     assert!(flushes < 100, "{flushes} flushes");
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs strace, and the right to trace; .ci/run runs it"]
+fn privileged_directory_is_flushed_after_a_file_is_created_or_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    interbot_testkit::frozen::copy_files("microblog", directory.path());
+    std::fs::remove_file(directory.path().join("server.key")).unwrap();
+
+    // This creates the key, and then replaces the names twice.
+    let output = Command::new("strace")
+        .args(["-y", "-e/^(link|rename|fsync)", PROGRAM])
+        .args(["--key=server.key", "--free=bob"])
+        .current_dir(&directory)
+        .output()
+        .unwrap();
+    let trace = String::from_utf8_lossy(&output.stderr);
+    let calls: Vec<_> = trace.lines().collect();
+
+    let descriptor = format!("<{}>)", directory.path().canonicalize().unwrap().display());
+    let is_flush = |call: &str| call.starts_with("fsync") && call.contains(&descriptor);
+    let durable = calls
+        .windows(2)
+        .filter(|pair| pair[0].contains("server.key") && is_flush(pair[1]));
+    assert_eq!(durable.count(), 3, "{trace}");
+}
+
 /// The network namespaces created by `networks.sh`.
 struct Networks(Child);
 
