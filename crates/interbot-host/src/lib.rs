@@ -72,7 +72,6 @@ mod migration;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod storage;
-mod system;
 mod tls;
 #[cfg(feature = "tokio")]
 pub mod transfer;
@@ -86,7 +85,7 @@ pub use data_dir::DataDir;
 /// The `interbot` crate, whose types appear in this API.
 pub use interbot;
 #[doc(inline)]
-pub use interbot_os::{Clock, random_seed};
+pub use interbot_os::{Clock, has_aes, random_seed};
 pub use key_file::{read_key, write_key};
 #[cfg(feature = "tokio")]
 pub use migration::{Migration, MigrationOutcome, MigrationReport, ValueKey, wait_for_admission};
@@ -95,7 +94,6 @@ pub use runtime::{Builder, parse_invitation, shutdown_signal};
 /// The `rustls` crate, whose types appear in [`TlsConfig`].
 pub use rustls;
 pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch, Visit};
-pub use system::has_aes;
 pub use tls::{TlsConfig, TlsStreams};
 pub use url::{Address, ListenAddress};
 
