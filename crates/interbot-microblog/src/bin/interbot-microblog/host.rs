@@ -105,7 +105,7 @@ impl Host {
             self.drain_actions().await?;
             let wake_at = self.blog.wake_at();
             tokio::select! {
-                received = self.socket.receive(&mut buffer) => {
+                received = self.socket.udp.recv_from(&mut buffer) => {
                     let (length, from) = received?;
                     self.handle_datagrams(&mut buffer, length, from);
                 }
@@ -184,7 +184,7 @@ impl Host {
         self.blog
             .handle_datagram(self.clock.now(), from, &buffer[..length]);
         for _ in 1..MAX_BATCH {
-            let Some((length, from)) = self.socket.try_receive(buffer) else {
+            let Ok((length, from)) = self.socket.udp.try_recv_from(buffer) else {
                 break;
             };
             self.blog

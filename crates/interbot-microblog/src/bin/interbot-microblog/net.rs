@@ -8,7 +8,7 @@ use crate::{Failure, failure};
 
 /// A UDP socket that accepts IPv4 destinations even if it is bound to an IPv6 address.
 pub(crate) struct Socket {
-    udp: UdpSocket,
+    pub(crate) udp: UdpSocket,
     is_ipv6: bool,
 }
 
@@ -24,20 +24,6 @@ impl Socket {
             udp,
             is_ipv6: address.is_ipv6(),
         })
-    }
-
-    pub(crate) fn address(&self) -> std::io::Result<SocketAddr> {
-        self.udp.local_addr()
-    }
-
-    /// Waits for a datagram, and returns its length and source address.
-    pub(crate) async fn receive(&self, buffer: &mut [u8]) -> std::io::Result<(usize, SocketAddr)> {
-        self.udp.recv_from(buffer).await
-    }
-
-    /// Receives a datagram without waiting. Returns `None` if none is queued.
-    pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        self.udp.try_recv_from(buffer).ok()
     }
 
     /// Sends a datagram. A failure is treated like packet loss.
