@@ -45,11 +45,7 @@ struct_codec!(ProposalId { number, hash });
 
 impl fmt::Display for ProposalId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:", self.number)?;
-        self.hash
-            .0
-            .iter()
-            .try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}:{}", self.number, hex::encode(self.hash.0))
     }
 }
 
@@ -58,15 +54,8 @@ impl FromStr for ProposalId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (number, digits) = text.split_once(':').ok_or(ParseProposalIdError)?;
-        if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(ParseProposalIdError);
-        }
-
         let mut hash = [0; 32];
-        for (index, byte) in hash.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * index..][..2], 16)
-                .map_err(|_| ParseProposalIdError)?;
-        }
+        hex::decode_to_slice(digits, &mut hash).map_err(|_| ParseProposalIdError)?;
 
         Ok(Self {
             number: number.parse().map_err(|_| ParseProposalIdError)?,
