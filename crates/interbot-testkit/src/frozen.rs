@@ -1,4 +1,4 @@
-//! The files that the companion programs of release 0.1 have written, which every release must open.
+//! The files of the companion programs of release 0.1, which every later release must open.
 
 use std::path::Path;
 use std::{fs, io};
