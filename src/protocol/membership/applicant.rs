@@ -6,9 +6,17 @@
 use alloc::string::String;
 use core::fmt;
 
+use bytes::Bytes;
+
+use super::Membership;
 use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, sanitise_text};
+use super::engine::Engine;
+use super::events::MembershipEvent;
 use super::invitation::Invitation;
 use super::message::JoinStatus;
+use super::peer::Peer;
+use super::store;
+use crate::identity::BotId;
 use crate::wire::struct_codec;
 
 /// The state of this bot's application for membership.
@@ -215,5 +223,119 @@ impl Applicant {
 
         let previous = self.state.replace(state);
         (previous != Some(state)).then_some(state)
+    }
+}
+
+impl Membership {
+    /// Returns the handshake credentials for a restricted link with `peer`: the hash of the
+    /// invitation's token if that peer is the inviter, and otherwise nothing.
+    #[must_use]
+    pub(crate) fn credentials_for(&self, peer: &BotId) -> Bytes {
+        match &self.applicant {
+            Some(applicant) if self.inviter() == Some(*peer) => {
+                Bytes::copy_from_slice(&applicant.application.invitation.token().hash().0)
+            }
+            _ => Bytes::new(),
+        }
+    }
+
+    /// Returns the addresses in the invitation that this bot is using or last used.
+    #[must_use]
+    pub(crate) fn invitation_addresses(&self) -> &[String] {
+        &self.invitation_addresses
+    }
+
+    /// Returns the inviter and the hash of the token, unless this bot's application has ended.
+    #[must_use]
+    pub(crate) fn open_application(&self) -> Option<(BotId, [u8; 32])> {
+        let applicant = self.applicant.as_ref()?;
+        if applicant.state().is_failure() {
+            return None;
+        }
+
+        let invitation = &applicant.application.invitation;
+        Some((invitation.inviter(), invitation.token().hash().0))
+    }
+
+    /// Returns `true` if `peer` is the inviter of this bot's open application.
+    #[must_use]
+    pub(crate) fn is_applying_through(&self, peer: BotId) -> bool {
+        self.open_application()
+            .is_some_and(|(inviter, _)| inviter == peer)
+    }
+
+    /// Reports a change in this bot's own application, and ends it on success (M-54).
+    pub(super) fn update_application(&mut self) {
+        let Some(applicant) = &mut self.applicant else {
+            return;
+        };
+
+        // The state of the application follows from the local ledger and the inviter's reports.
+        let checkpoint = applicant.application.invitation.checkpoint();
+        let is_staged = self
+            .staged
+            .as_ref()
+            .is_some_and(|staged| staged.ledger.tip() == checkpoint);
+        let progress = match &self.engine {
+            Some(engine) if engine.ledger.contains(checkpoint) => {
+                if engine.is_member() {
+                    LedgerProgress::Member
+                } else if engine.is_outdated() {
+                    LedgerProgress::Unsupported
+                } else {
+                    LedgerProgress::NotAMember
+                }
+            }
+            _ if is_staged => LedgerProgress::Staged,
+            _ => self.inviter_failure.unwrap_or(LedgerProgress::Missing),
+        };
+
+        // A stale ledger may list a bot that has been removed since, so the admission needs a
+        // confirmation. In case the inviter is gone, any member with the same tip gives one
+        // (M-54.5).
+        if progress == LedgerProgress::Member
+            && let Some(engine) = &self.engine
+        {
+            let confirms = |peer: &Peer| {
+                engine.state().member(&peer.id).is_some()
+                    && peer.round_at(engine.ledger.tip()).is_some()
+            };
+            if self.peers.values().any(confirms) {
+                applicant.handle_status(JoinStatus::Member);
+            }
+        }
+
+        let Some(state) = applicant.update(progress) else {
+            return;
+        };
+        self.out.notify(MembershipEvent::JoinProgress(state));
+
+        if state == JoinState::Member {
+            applicant.application.is_complete = true;
+            self.out
+                .persist(store::APPLICATION_KEY, &applicant.application);
+            self.applicant = None;
+        } else if state.is_failure() {
+            // Stop downloading the invitation's ledger, but not that of another checkpoint which
+            // the owner has supplied.
+            self.fetch.take_if(|fetch| fetch.checkpoint == checkpoint);
+
+            // A bot that is a member anyway loses nothing by a failed application, so it does not
+            // repeat it after a restart. The exception is an application that only needs an
+            // upgrade.
+            if state != JoinState::UpgradeRequired
+                && self.engine.as_ref().is_some_and(Engine::is_member)
+            {
+                applicant.application.is_complete = true;
+                self.out
+                    .persist(store::APPLICATION_KEY, &applicant.application);
+            }
+        }
+    }
+
+    pub(super) fn inviter(&self) -> Option<BotId> {
+        self.applicant
+            .as_ref()
+            .map(|applicant| applicant.application.invitation.inviter())
     }
 }

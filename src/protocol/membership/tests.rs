@@ -4,9 +4,17 @@
 mod handover;
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 
+use bytes::Bytes;
+
+use super::peer::PeerStatus;
 use super::*;
-use crate::crypto::InsecureCrypto;
+use crate::crypto::{CryptoProvider, InsecureCrypto};
+use crate::identity::Identity;
+use crate::storage::RestoreError;
+use crate::time::UnixMillis;
+use crate::wire::Codec;
 
 const NOW: Now = Now {
     instant: Instant::ZERO,
