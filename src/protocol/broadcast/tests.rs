@@ -1,7 +1,7 @@
 //! Tests of post validation, ordering and encoding, and of two linked broadcast state machines.
 
 mod buffers;
-mod checks;
+mod envelopes;
 mod flooding;
 mod model;
 
@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use super::message::MAX_MARKED_BODY;
 use super::*;
-use crate::crypto::RustCrypto;
+use crate::crypto::{InsecureCrypto, InsecureSigner, RustCrypto};
+use crate::protocol::broadcast::message::PostHeader;
 use crate::protocol::broadcast::plumtree::ModeVersion;
 use crate::time::UnixMillis;
 use crate::wire::CborError;
@@ -140,6 +141,96 @@ fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
     [sent, delivered]
 }
 
+fn id(member: u8) -> BotId {
+    Identity::numbered(member).id()
+}
+
+fn community() -> CommunityId {
+    CommunityId::from_name("test")
+}
+
+fn post(author: u8, seq: u64, len: usize) -> Post {
+    let author = id(author);
+    let id = PostId {
+        author,
+        incarnation: 1,
+        seq,
+    };
+    let header = PostHeader::new(id, seq as u32, TIME, "", false);
+    Post::new(
+        header,
+        "",
+        &vec![0; len],
+        &community(),
+        &InsecureSigner(*author.as_bytes()),
+    )
+}
+
+/// Flips the last bit of the body of a post or an envelope.
+fn altered(message: &Bytes) -> Bytes {
+    let mut bytes = message.to_vec();
+    bytes[message.len() - 67] ^= 1;
+    bytes.into()
+}
+
+/// Starts bot 0, one of six members.
+fn start(items: Vec<(Bytes, Bytes)>) -> Broadcast {
+    let crypto = Arc::new(InsecureCrypto);
+    let mut bot = Broadcast::restore(
+        clocks(0),
+        crypto,
+        Identity::numbered(0),
+        community(),
+        1,
+        LIMITS,
+        items,
+    )
+    .unwrap();
+    bot.set_members(Arc::new((0..6).map(id).collect()));
+    bot
+}
+
+/// Opens the link that has the number of `member`.
+fn link_up(bot: &mut Broadcast, second: u64, member: u8) {
+    let link = LinkId(member.into());
+    bot.handle_link_up(at(second), link, id(member), Duration::from_millis(10));
+    bot.handle_message(at(second), link, ihave(&[]));
+}
+
+fn ihave(ids: &[MessageId]) -> PlumtreeMessage {
+    PlumtreeMessage::IHave { ids: ids.into() }
+}
+
+/// Returns a bot with eager links to the members 1 to 3.
+fn linked() -> Broadcast {
+    let mut bot = start(Vec::new());
+    for member in 1..=3 {
+        link_up(&mut bot, 0, member);
+    }
+    actions(&mut bot);
+    bot
+}
+
+fn written(bot: &mut Broadcast) -> Vec<(Bytes, Bytes)> {
+    let item = |action| match action {
+        BroadcastAction::Persist { key, value, .. } => Some((key, value)),
+        _ => None,
+    };
+    actions(bot).into_iter().filter_map(item).collect()
+}
+
+/// Returns the members that are given a post or an envelope, where 0 is the bot itself.
+fn receivers(bot: &mut Broadcast) -> Vec<u64> {
+    let receiver = |action| match action {
+        BroadcastAction::Envelope { .. } | BroadcastAction::Deliver(PostDelivery::Post(..)) => {
+            Some(0)
+        }
+        BroadcastAction::Plumtree(PlumtreeAction::Forward { link, .. }) => Some(link.0),
+        _ => None,
+    };
+    actions(bot).into_iter().filter_map(receiver).collect()
+}
+
 #[test]
 fn published_post_is_delivered_to_peer() {
     let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
@@ -229,32 +320,37 @@ fn author_waits_for_lazy_peer_to_request_its_posts_but_not_forever() {
 }
 
 #[test]
-fn retransmitted_envelope_leaves_the_route_at_its_author_and_at_a_relay() {
-    let identities = [1, 2, 3, 4, 5].map(|seed| Identity::from_seed([seed; 32]));
-    let ids = identities.each_ref().map(Identity::id);
-    let [mut author, mut relay] = [0, 1].map(|own| {
-        let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
-        let mut bot = Broadcast::new(clocks(0), crypto, &identities[own], community, 1, LIMITS);
-        bot.set_members(Arc::new(ids.into()));
-        for (link, peer) in [(1, 1 - own), (2, 2), (3, 3)] {
-            bot.handle_link_up(at(0), LinkId(link), ids[peer], Duration::from_millis(10));
-        }
-        bot
-    });
-    let (to, via) = (Some(ids[4]), Some(ids[2]));
-    let copies = [(); 2].map(|()| {
-        author.send_envelope(at(1), to, b"call", (1, 7), via);
-        let [sent, _] = drain(&mut author, at(1));
-        let envelope = Envelope::decode(&sent[0]).expect("valid envelope");
-        assert_eq!(envelope.seq().head_seq, 7);
-        for link in [1, 3] {
-            let result = relay.handle_envelope(at(1), LinkId(link), &envelope, None, via);
-            assert!(result.is_ok());
-        }
-        let [relayed, _] = drain(&mut relay, at(1));
-        (sent.len(), relayed.len())
-    });
-    assert_eq!(copies, [(1, 1), (3, 2)]);
+fn announced_post_is_requested_when_it_is_overdue() {
+    let mut bot = linked();
+    let ids = vec![post(4, 1, 0).message_id()];
+    let link = LinkId(1);
+    bot.handle_message(at(0), link, ihave(&ids));
+    bot.handle_timeout(at(1));
+    let message = PlumtreeMessage::Graft {
+        version: ModeVersion(0),
+        ids,
+    };
+    assert_eq!(
+        actions(&mut bot),
+        [BroadcastAction::Plumtree(PlumtreeAction::Send {
+            link,
+            message
+        })]
+    );
+}
+
+#[test]
+fn requested_copy_of_a_delivered_post_ends_the_request_only_if_it_is_genuine() {
+    let genuine = post(4, 1, 1);
+    let forged = Post::decode(&altered(genuine.message())).unwrap();
+    let message_id = genuine.message_id();
+    let mut bot = start(vec![persist::cursor_item(&id(0), genuine.id())]);
+    link_up(&mut bot, 0, 1);
+    bot.handle_message(at(0), LinkId(1), ihave(&[message_id]));
+    for (post, is_missing) in [(forged, true), (genuine, false)] {
+        bot.handle_post(clocks(0), LinkId(1), post);
+        assert_eq!(bot.plumtree.is_missing(message_id), is_missing);
+    }
 }
 
 #[test]
@@ -369,6 +465,74 @@ fn post_is_delivered_only_after_being_durably_marked_as_delivered() {
         ),
         (Vec::new(), 0)
     );
+}
+
+/// P-7
+#[test]
+fn subscriber_gets_a_post_only_once_its_cursor_is_durable() {
+    let mut bot = linked();
+    let post = post(4, 1, 0);
+    bot.handle_post(clocks(0), LinkId(1), post.clone());
+    bot.release_posts(at(0), |_| true);
+    assert_eq!(written(&mut bot), [persist::cursor_item(&id(0), post.id())]);
+    bot.handle_persisted(1);
+    assert_eq!(actions(&mut bot), []);
+    bot.handle_persisted(2);
+    assert_eq!(receivers(&mut bot), [0]);
+}
+
+#[test]
+fn nothing_is_released_without_a_new_post() {
+    let mut bot = linked();
+    assert!(!bot.release_posts(at(0), |_| true));
+    assert_eq!((actions(&mut bot), bot.wake_at()), (vec![], None));
+}
+
+#[test]
+fn counter_and_cursors_without_a_subscriber_are_saved_after_thirty_seconds() {
+    let mut author = linked();
+    author.publish(clocks(0), "", b"", 1);
+    let mut relay = linked();
+    relay.handle_post(clocks(0), LinkId(1), post(4, 1, 0));
+    relay.release_posts(at(0), |_| false);
+    assert_eq!(relay.stats().posts, 1);
+
+    for (mut bot, item) in [
+        (author, persist::counter_item(&id(0), 2)),
+        (relay, persist::cursor_item(&id(0), post(4, 1, 0).id())),
+    ] {
+        bot.handle_timeout(at(29));
+        assert_eq!(written(&mut bot), []);
+        assert_eq!(bot.wake_at(), Some(at(30)));
+        bot.handle_timeout(at(30));
+        assert_eq!(written(&mut bot), [item]);
+        assert_eq!(bot.wake_at(), Some(at(180)));
+    }
+}
+
+/// P-7.3
+#[test]
+fn older_posts_are_skipped_for_two_minutes_after_a_start_without_state() {
+    let state = written(&mut start(Vec::new()));
+    for (items, second, age_ms, skipped) in [
+        (vec![], 119, 119_002, 1),
+        (vec![], 119, 119_001, 0),
+        (vec![], 120, 200_000, 0),
+        (state, 119, 119_002, 0),
+    ] {
+        let mut bot = start(items);
+        let wall = UnixMillis(TIME.0 + age_ms);
+        bot.handle_post(
+            Now {
+                wall,
+                ..clocks(second)
+            },
+            LinkId(1),
+            post(4, 1, 0),
+        );
+        drain(&mut bot, at(second));
+        assert_eq!(bot.stats().skipped, skipped);
+    }
 }
 
 #[test]
@@ -524,6 +688,16 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
     assert_eq!(delivered(&mut bob).len(), 5 + 3 + 3);
     for post in old {
         assert_eq!(bob.classify(&post), PostVerdict::Duplicate);
+    }
+}
+
+#[test]
+fn posts_are_counted_anew_only_in_a_greater_incarnation() {
+    let mut ann = sequencer(1, &[]);
+    for (incarnation, expected) in [(1, (1, 1)), (1, (1, 2)), (0, (1, 3)), (2, (2, 1))] {
+        ann.raise_incarnation(incarnation);
+        let post = ann.sign(TIME, "", b"");
+        assert_eq!((post.id().incarnation, post.index()), expected);
     }
 }
 

@@ -1,6 +1,5 @@
 //! The limits and timers of the unsent posts and of the reorder buffer.
 
-use super::checks::post;
 use super::*;
 
 const LARGE: usize = 32 * 1024;
@@ -29,6 +28,61 @@ fn unsent_posts_are_limited_in_number_and_size() {
             outgoing.push(at(0), renumbered(&first, seq));
         }
         assert_eq!(outgoing.unsent().len() as u64, limit);
+    }
+}
+
+/// P-5, P-10
+#[test]
+fn unsent_posts_are_pushed_then_announced_and_then_a_backlog() {
+    for (second, pushed, backlog) in [
+        (29, &[1, 2][..], &[][..]),
+        (30, &[], &[]),
+        (120, &[], &[1, 2]),
+    ] {
+        let mut bot = start(Vec::new());
+        bot.author_rate_limit = 4;
+        for _ in 0..2 {
+            bot.publish(clocks(0), "", b"", 1);
+        }
+        link_up(&mut bot, second, 1);
+        assert_eq!(
+            bot.outbox
+                .contains(&BroadcastAction::HasMessages(LinkId(1))),
+            !backlog.is_empty()
+        );
+
+        let [sent, _] = drain(&mut bot, at(second));
+        let sent = sent
+            .iter()
+            .map(|bytes| Post::decode(bytes).unwrap().id().seq);
+        assert_eq!(Vec::from_iter(sent), pushed);
+        let pulled = (0..3).filter_map(|_| bot.next_message(at(second), LinkId(1)));
+        assert_eq!(Vec::from_iter(pulled.map(|post| post.id().seq)), backlog);
+        assert_eq!(bot.blocked_until(at(second)).is_none(), backlog.is_empty());
+    }
+}
+
+#[test]
+fn link_that_becomes_eager_gets_128_kib_of_unsent_posts() {
+    let mut bot = start(Vec::new());
+    link_up(&mut bot, 0, 1);
+    let version = ModeVersion(1);
+    bot.handle_message(at(0), LinkId(1), PlumtreeMessage::Prune { version });
+    for _ in 0..6 {
+        bot.publish(clocks(0), "", &[0; 32 * 1024], 1);
+    }
+    for (message, posts) in [
+        (ihave(&[]), 0),
+        (
+            PlumtreeMessage::Graft {
+                version,
+                ids: Vec::new(),
+            },
+            4,
+        ),
+    ] {
+        bot.handle_message(at(0), LinkId(1), message);
+        assert_eq!(receivers(&mut bot).len(), posts);
     }
 }
 
@@ -103,6 +157,25 @@ fn reported_posts_become_a_gap_only_if_they_are_overdue_and_none_is_arriving() {
         bot.reorder.handle_timeout(at(second));
         assert_eq!(posts_and_gaps(&mut bot), expected, "at {second} s");
     }
+}
+
+/// P-19
+#[test]
+fn posts_in_an_old_head_are_awaited_for_ten_seconds() {
+    let mut bot = linked();
+    for (last_post, wake_at) in [(0, None), (3, Some(at(10)))] {
+        let status = AuthorStatus {
+            incarnation: 1,
+            head_seq: 1,
+            last_post,
+            age: Duration::from_secs(600),
+        };
+        bot.handle_posts_reported(at(0), id(4), status);
+        assert_eq!(bot.wake_at(), wake_at);
+    }
+    bot.handle_timeout(at(10));
+    drain(&mut bot, at(10));
+    assert_eq!(bot.stats().skipped, 3);
 }
 
 #[test]

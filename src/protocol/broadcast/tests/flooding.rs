@@ -171,6 +171,18 @@ fn forged_and_replayed_marks_do_not_use_up_the_limit_of_their_author() {
     );
 }
 
+#[test]
+fn only_marked_posts_are_flooded_and_the_limit_of_a_removed_member_is_forgotten() {
+    let mut bot = linked();
+    assert!(!bot.flood_limits.try_flood(at(0), &post(4, 1, 0)));
+    let marked = sequencer(4, &[]).sign_marked(TIME, "", b"");
+    for _ in 0..2 {
+        let flooded = (0..20).filter(|_| bot.flood_limits.try_flood(at(0), &marked));
+        assert_eq!(flooded.count(), 12);
+        bot.set_members(Arc::default());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
