@@ -3,7 +3,7 @@
 use interbot_testkit::network::{Link, Simulation};
 use proptest::prelude::*;
 
-use super::network::{HeadsSim, change_info, community, id, identity, members, refresh};
+use super::network::{HeadsSim, change_info, refresh};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,8 +1,6 @@
 //! What HEAD gossip stores, and how a bot treats the HEADs of its key from other runs.
 
-use super::checks::{accept, plain_head};
-use super::network::{START, community, head, id, identity, members, refresh};
-use super::single::{bot, default_state, drain, now, receive};
+use super::network::refresh;
 use super::*;
 use crate::crypto::InsecureCrypto;
 use crate::protocol::heads::publish::StoredHead;
@@ -55,6 +53,131 @@ impl Disk {
 fn later_own_head(heads: &Heads, seq: u32) -> Head {
     let incarnation = heads.version().incarnation + (1 << 40);
     head(0, (incarnation, seq), &default_state(), START)
+}
+
+#[test]
+fn status_report_is_not_sent_before_incarnation_number_is_durable() {
+    let mut heads = Heads::new(
+        Arc::new(CountingCrypto::default()),
+        &identity(0),
+        community(),
+        [1; 32],
+        now(0),
+        None,
+    );
+    heads.set_members(now(0), Epoch::default(), members(0..8));
+    heads.handle_link_up(now(0), LinkId(1), id(1));
+    heads.handle_timeout(now(60_000));
+    assert_eq!(drain(&mut heads).0, []);
+    assert_eq!(
+        heads.wake_at(),
+        None,
+        "no timer should run before the write is durable"
+    );
+    heads.handle_persisted(now(60_001), 1);
+    assert!(
+        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Heads(relayed))] if relayed.len() == 1)
+    );
+}
+
+#[test]
+fn own_status_report_with_unknown_version_reveals_storage_rollback() {
+    let stored = |incarnation: u64, seq: u32| {
+        let stored = StoredHead {
+            version: HeadVersion { incarnation, seq },
+            ..StoredHead::default()
+        };
+        crate::storage::encode_item(&id(0), Heads::STORAGE_KEY, &stored.encoded())
+    };
+    let known = stored(INCARNATION - 100, 3);
+    for (stored, version, is_rollback) in [
+        (Some(&known), (INCARNATION - 100, 3), false),
+        (Some(&known), (INCARNATION - 200, 9), false),
+        (Some(&known), (INCARNATION - 100, 4), false),
+        (Some(&known), (INCARNATION - 100, 5), true),
+        (Some(&known), (INCARNATION - 50, 1), true),
+        (None, (INCARNATION - 100, 1), true),
+    ] {
+        let crypto = Arc::new(CountingCrypto::default());
+        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(0), stored);
+        heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
+        heads.handle_persisted(now(0), 1);
+        heads.handle_link_up(now(0), LinkId(1), id(1));
+        drain(&mut heads);
+        let sent = head(0, version, &default_state(), START);
+        let expected = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
+        receive(&mut heads, 10, 1, &[sent]).expect("valid signature");
+        assert_eq!(
+            drain(&mut heads).1,
+            expected.into_iter().collect::<Vec<_>>(),
+            "{version:?}"
+        );
+        receive(&mut heads, 20, 1, &[sent]).expect("valid signature");
+        assert_eq!(
+            drain(&mut heads).1,
+            [],
+            "the rollback should be reported only once"
+        );
+    }
+}
+
+#[test]
+fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
+    let begin = |ms, stored: Option<&Bytes>| {
+        let crypto = Arc::new(CountingCrypto::default());
+        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), stored);
+        heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
+        heads
+    };
+    let stored = |heads: &mut Heads| {
+        let written = core::iter::from_fn(|| heads.poll()).filter_map(|action| match action {
+            HeadAction::Persist { value, .. } => Some(value),
+            _ => None,
+        });
+        written.last().expect("at least one write")
+    };
+    // The first run has no stored state and no link. The second run reaches a neighbour.
+    let alone = stored(&mut begin(0, None));
+    let mut heads = begin(60_000, Some(&alone));
+    heads.handle_link_up(now(60_000), LinkId(1), id(1));
+    let sent = head(0, (INCARNATION - 100, 1), &default_state(), START);
+    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
+    assert_eq!(
+        drain(&mut heads).1,
+        [HeadEvent::RollbackDetected { head: sent.into() }]
+    );
+    // Once it has been reported, the same HEAD indicates no rollback in a later run.
+    let mut heads = begin(60_000, Some(&alone));
+    heads.handle_link_up(now(60_000), LinkId(1), id(1));
+    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
+    let known = stored(&mut heads);
+    let mut heads = begin(300_000, Some(&known));
+    heads.handle_link_up(now(300_000), LinkId(1), id(1));
+    receive(&mut heads, 300_010, 1, &[sent]).expect("valid signature");
+    assert_eq!(drain(&mut heads).1, []);
+}
+
+#[test]
+fn restore_of_a_backup_from_just_after_a_rollback_is_detected_too() {
+    let mut backup = None;
+    for (ms, forgotten) in [(0, INCARNATION - 100), (600_000, (START + 300_000) << 22)] {
+        let (crypto, stored) = (Arc::new(CountingCrypto::default()), backup.take());
+        let (local, seed) = (identity(0), [1; 32]);
+        let mut heads = Heads::new(crypto, &local, community(), seed, now(ms), stored.as_ref());
+        heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
+        heads.handle_link_up(now(ms), LinkId(1), id(1));
+        let sent = head(0, (forgotten, 1), &default_state(), START);
+        receive(&mut heads, ms + 10, 1, &[sent]).expect("valid signature");
+        let mut reports = 0;
+        while let Some(action) = heads.poll() {
+            match action {
+                HeadAction::Persist { value, .. } => backup = Some(value),
+                HeadAction::Notify(HeadEvent::RollbackDetected { .. }) => reports += 1,
+                _ => {}
+            }
+        }
+        assert_eq!(reports, 1, "at {ms} ms");
+    }
 }
 
 /// H-2.1, H-2.3 and H-13

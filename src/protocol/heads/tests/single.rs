@@ -3,83 +3,8 @@
 use interbot_testkit::network::Simulation;
 use proptest::prelude::*;
 
-use super::network::{HeadsSim, START, community, head, id, identity, members, relayed};
+use super::network::HeadsSim;
 use super::*;
-use crate::crypto::CountingCrypto;
-use crate::protocol::heads::publish::StoredHead;
-use crate::time::UnixMillis;
-use crate::wire::Codec;
-
-pub(super) const INCARNATION: u64 = START << 22;
-
-pub(super) fn now(ms: u64) -> Now {
-    Now {
-        instant: Instant::from_millis(ms),
-        wall: UnixMillis(START + ms),
-    }
-}
-
-/// Creates the gossip state machine under test, for bot 0 in a community of eight. Its neighbours
-/// are bots 1 and 2, on links 1 and 2, and its initial output is already drained.
-pub(super) fn bot() -> (Heads, Arc<CountingCrypto>) {
-    let crypto = Arc::new(CountingCrypto::default());
-    let mut heads = Heads::new(
-        crypto.clone(),
-        &identity(0),
-        community(),
-        [1; 32],
-        now(0),
-        None,
-    );
-    heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
-    heads.handle_persisted(now(0), 1);
-    for peer in [1, 2] {
-        heads.handle_link_up(now(0), LinkId(peer), id(peer as usize));
-    }
-    drain(&mut heads);
-    (heads, crypto)
-}
-
-/// Drains the gossip state machine under test. Returns the messages that it sent, each with its
-/// link number, and the events that it emitted.
-pub(super) fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
-    let (mut sent, mut events) = (Vec::new(), Vec::new());
-    while let Some(action) = heads.poll() {
-        match action {
-            HeadAction::HasMessages(link) => {
-                sent.extend(
-                    core::iter::from_fn(|| heads.next_message(link))
-                        .map(|message| (link.0, message)),
-                );
-            }
-            HeadAction::Notify(event) => events.push(event),
-            HeadAction::Persist { .. } | HeadAction::PostsReported { .. } => {}
-        }
-    }
-    (sent, events)
-}
-
-/// Delivers the HEADs in `sent` to the state machine under test, as one message on link `from`,
-/// `ms` milliseconds into the test.
-pub(super) fn receive(
-    heads: &mut Heads,
-    ms: u64,
-    from: u64,
-    sent: &[Head],
-) -> Result<ReceiveStats, ForgedHead> {
-    heads.handle_message(
-        now(ms),
-        LinkId(from),
-        HeadMessage::Heads(sent.iter().map(relayed).collect()),
-    )
-}
-
-pub(super) fn default_state() -> HeadState {
-    HeadState {
-        epoch: Epoch::of_list(members(0..8).iter()),
-        ..HeadState::default()
-    }
-}
 
 #[test]
 fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
@@ -223,6 +148,78 @@ fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
     );
 }
 
+fn with_hints(head: Head, hops: u8, age: u32) -> HeadMessage {
+    let head = RawHead(*head.as_bytes());
+    HeadMessage::Heads(vec![RelayedHead { hops, age, head }])
+}
+
+/// H-7.4
+#[test]
+fn peer_that_shows_an_older_head_still_gets_the_newer_one() {
+    let (mut heads, _) = bot();
+    let newer = plain_head(3, 0, 2);
+    accept(&mut heads, 0, &[newer]);
+    receive(&mut heads, 0, 2, &[plain_head(3, 0, 1)]).unwrap();
+
+    heads.handle_timeout(now(20));
+    assert_eq!(drain(&mut heads).0, [(2, with_hints(newer, 1, 0))]);
+}
+
+/// H-14
+#[test]
+fn hints_saturate_and_a_duplicate_cannot_worsen_them() {
+    let head = plain_head(3, 0, 1);
+    for ((hops, age), (relayed_hops, relayed_age)) in [
+        ((0, 0), (1, 1)),
+        ((254, u32::MAX), (254, u32::MAX)),
+        ((255, 7), (255, 8)),
+    ] {
+        let (mut heads, _) = bot();
+        deliver(&mut heads, 0, with_hints(head, hops, age));
+        deliver(&mut heads, 0, with_hints(head, 255, 9_999));
+
+        heads.handle_timeout(now(1_000));
+        let expected = with_hints(head, relayed_hops, relayed_age);
+        assert_eq!(drain(&mut heads).0, [(2, expected)]);
+    }
+}
+
+/// H-11.1
+#[test]
+fn member_is_online_if_its_age_or_its_signing_time_is_recent() {
+    for (age, signed_at, is_online) in [
+        (599, START - 600_000, true),
+        (600, START - 599_000, true),
+        (600, START - 600_000, false),
+        (600, START + 600_000, false),
+    ] {
+        let (mut heads, _) = bot();
+        let head = head(3, (INCARNATION, 1), &default_state(), signed_at);
+        deliver(&mut heads, 0, with_hints(head, 0, age));
+        assert_eq!(heads.is_online(&id(3)), is_online, "{age} s, {signed_at}");
+    }
+}
+
+#[test]
+fn other_member_list_is_reported_once_and_only_at_the_same_height() {
+    let (mut heads, _) = bot();
+    accept(&mut heads, 0, &[plain_head(3, 0, 1)]);
+
+    for (seq, height, is_reported) in [(2, 1, false), (3, 0, true), (4, 0, false)] {
+        let epoch = Epoch { height, id: [9; 8] };
+        let state = HeadState {
+            epoch,
+            ..default_state()
+        };
+        let head = relayed(&head(3, (INCARNATION, seq), &state, START));
+        let (_, events) = deliver(&mut heads, 0, HeadMessage::Heads(vec![head]));
+
+        let member = id(3);
+        let mismatch = HeadEvent::MembershipMismatch { member, epoch };
+        assert_eq!(events, Vec::from_iter(is_reported.then_some(mismatch)));
+    }
+}
+
 #[test]
 fn stale_or_non_member_status_report_is_dropped_before_signature_check() {
     let (mut heads, crypto) = bot();
@@ -239,6 +236,50 @@ fn stale_or_non_member_status_report_is_dropped_before_signature_check() {
     );
     assert_eq!(crypto.verifications(), 1);
     assert_eq!(heads.iter().count(), 2);
+}
+
+/// H-6.5
+#[test]
+fn head_that_is_modified_anywhere_after_its_author_is_forged() {
+    let (mut heads, _) = bot();
+
+    // Bot 1 is the sender itself.
+    for author in [1, 3] {
+        for index in 32..HEAD_LEN {
+            let forged = with_flipped_byte(plain_head(author, 0, 1), index);
+            assert_eq!(receive(&mut heads, 0, 1, &[forged]), Err(ForgedHead));
+        }
+        assert_eq!(heads.get(&id(author)), None);
+    }
+}
+
+/// H-6.5, H-8, H-9 and H-13
+#[test]
+fn forged_head_has_no_effect_whatever_it_suggests() {
+    let earlier_own = head(0, (INCARNATION - 100, 1), &default_state(), START);
+    let [stored, rival] = conflict(3, 0);
+    for (suggestion, head) in [
+        ("a rollback", earlier_own),
+        ("a second process", plain_head(0, 1 << 30, 1)),
+        ("a refresh", plain_head(3, 0, 10)),
+        ("equivocation", rival),
+    ] {
+        let (mut heads, _) = bot();
+        accept(&mut heads, 0, &[stored]);
+
+        let result = receive(&mut heads, 0, 1, &[with_invalid_signature(head)]);
+
+        assert_eq!(result, Err(ForgedHead), "{suggestion}");
+        assert_eq!(heads.poll(), None, "{suggestion}");
+    }
+}
+
+#[test]
+fn head_on_a_link_that_is_not_open_is_dropped() {
+    let (mut heads, _) = bot();
+    let result = receive(&mut heads, 0, 7, &[plain_head(3, 0, 1)]);
+    assert_eq!(result, Ok(ReceiveStats::default()));
+    assert_eq!(heads.get(&id(3)), None);
 }
 
 #[test]
@@ -296,216 +337,6 @@ fn replay_of_old_heads_on_one_link_does_not_keep_out_the_current_head() {
 }
 
 #[test]
-fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
-    let one = head(3, (INCARNATION, 4), &default_state(), START);
-    let other = head(
-        3,
-        (INCARNATION, 4),
-        &HeadState {
-            last_post: 9,
-            ..default_state()
-        },
-        START,
-    );
-    let mut proofs = Vec::new();
-    for [first, second] in [[one, other], [other, one]] {
-        let (mut heads, _) = bot();
-        receive(&mut heads, 0, 1, &[first]).expect("valid signature");
-        heads.handle_timeout(now(50));
-        drain(&mut heads);
-        receive(&mut heads, 100, 1, &[second]).expect("valid signature");
-        let (sent, events) = drain(&mut heads);
-        let [
-            (1, HeadMessage::Proof(shown)),
-            (2, HeadMessage::Proof(proof)),
-        ] = &sent[..]
-        else {
-            panic!("{sent:?}")
-        };
-        assert_eq!(proof, shown);
-        let [HeadEvent::Equivocation { member, .. }] = &events[..] else {
-            panic!("{events:?}")
-        };
-        assert_eq!(*member, id(3));
-        proofs.push(proof.clone());
-        // The proof is not flooded again, and later HEADs of that incarnation are not relayed.
-        heads
-            .handle_message(now(200), LinkId(2), HeadMessage::Proof(proof.clone()))
-            .expect("valid proof");
-        receive(
-            &mut heads,
-            90_000,
-            1,
-            &[head(3, (INCARNATION, 5), &default_state(), START)],
-        )
-        .expect("valid signature");
-        heads.handle_timeout(now(91_000));
-        assert_eq!(
-            drain(&mut heads),
-            (vec![(1, HeadMessage::Proof(proof.clone()))], vec![]),
-            "the sender of an equivocator's HEAD should receive the proof"
-        );
-        assert_eq!(
-            heads.get(&id(3)).map(|entry| entry.head.version().seq),
-            Some(4)
-        );
-        let next_incarnation = head(3, (INCARNATION + 90, 1), &default_state(), START);
-        assert_eq!(
-            receive(&mut heads, 92_000, 1, &[next_incarnation]),
-            Ok(ReceiveStats {
-                new: 1,
-                duplicates: 0
-            })
-        );
-    }
-    assert_eq!(proofs[0], proofs[1]);
-}
-
-#[test]
-fn invalid_equivocation_proof_is_ignored_or_rejected() {
-    let (mut heads, _) = bot();
-    let raw = |head: Head| RawHead(*head.as_bytes());
-    let [one, next] = [4, 5].map(|seq| raw(head(3, (INCARNATION, seq), &default_state(), START)));
-    let other = raw(head(4, (INCARNATION, 4), &default_state(), START));
-    for proof in [[one, one], [one, next], [one, other]] {
-        assert_eq!(
-            heads.handle_message(now(0), LinkId(1), HeadMessage::Proof(proof.into())),
-            Ok(ReceiveStats::default())
-        );
-    }
-    let mut forged = one;
-    forged.0[60] ^= 1;
-    let forged = heads.handle_message(now(0), LinkId(1), HeadMessage::Proof([one, forged].into()));
-    assert_eq!(forged, Err(ForgedHead));
-    assert_eq!(drain(&mut heads), (vec![], vec![]));
-}
-
-#[test]
-fn status_report_is_not_sent_before_incarnation_number_is_durable() {
-    let mut heads = Heads::new(
-        Arc::new(CountingCrypto::default()),
-        &identity(0),
-        community(),
-        [1; 32],
-        now(0),
-        None,
-    );
-    heads.set_members(now(0), Epoch::default(), members(0..8));
-    heads.handle_link_up(now(0), LinkId(1), id(1));
-    heads.handle_timeout(now(60_000));
-    assert_eq!(drain(&mut heads).0, []);
-    assert_eq!(
-        heads.wake_at(),
-        None,
-        "no timer should run before the write is durable"
-    );
-    heads.handle_persisted(now(60_001), 1);
-    assert!(
-        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Heads(relayed))] if relayed.len() == 1)
-    );
-}
-
-#[test]
-fn own_status_report_with_unknown_version_reveals_storage_rollback() {
-    let stored = |incarnation: u64, seq: u32| {
-        let stored = StoredHead {
-            version: HeadVersion { incarnation, seq },
-            ..StoredHead::default()
-        };
-        crate::storage::encode_item(&id(0), Heads::STORAGE_KEY, &stored.encoded())
-    };
-    let known = stored(INCARNATION - 100, 3);
-    for (stored, version, is_rollback) in [
-        (Some(&known), (INCARNATION - 100, 3), false),
-        (Some(&known), (INCARNATION - 200, 9), false),
-        (Some(&known), (INCARNATION - 100, 4), false),
-        (Some(&known), (INCARNATION - 100, 5), true),
-        (Some(&known), (INCARNATION - 50, 1), true),
-        (None, (INCARNATION - 100, 1), true),
-    ] {
-        let crypto = Arc::new(CountingCrypto::default());
-        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(0), stored);
-        heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
-        heads.handle_persisted(now(0), 1);
-        heads.handle_link_up(now(0), LinkId(1), id(1));
-        drain(&mut heads);
-        let sent = head(0, version, &default_state(), START);
-        let expected = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
-        receive(&mut heads, 10, 1, &[sent]).expect("valid signature");
-        assert_eq!(
-            drain(&mut heads).1,
-            expected.into_iter().collect::<Vec<_>>(),
-            "{version:?}"
-        );
-        receive(&mut heads, 20, 1, &[sent]).expect("valid signature");
-        assert_eq!(
-            drain(&mut heads).1,
-            [],
-            "the rollback should be reported only once"
-        );
-    }
-}
-
-#[test]
-fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
-    let begin = |ms, stored: Option<&Bytes>| {
-        let crypto = Arc::new(CountingCrypto::default());
-        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), stored);
-        heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
-        heads
-    };
-    let stored = |heads: &mut Heads| {
-        let written = core::iter::from_fn(|| heads.poll()).filter_map(|action| match action {
-            HeadAction::Persist { value, .. } => Some(value),
-            _ => None,
-        });
-        written.last().expect("at least one write")
-    };
-    // The first run has no stored state and no link. The second run reaches a neighbour.
-    let alone = stored(&mut begin(0, None));
-    let mut heads = begin(60_000, Some(&alone));
-    heads.handle_link_up(now(60_000), LinkId(1), id(1));
-    let sent = head(0, (INCARNATION - 100, 1), &default_state(), START);
-    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
-    assert_eq!(
-        drain(&mut heads).1,
-        [HeadEvent::RollbackDetected { head: sent.into() }]
-    );
-    // Once it has been reported, the same HEAD indicates no rollback in a later run.
-    let mut heads = begin(60_000, Some(&alone));
-    heads.handle_link_up(now(60_000), LinkId(1), id(1));
-    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
-    let known = stored(&mut heads);
-    let mut heads = begin(300_000, Some(&known));
-    heads.handle_link_up(now(300_000), LinkId(1), id(1));
-    receive(&mut heads, 300_010, 1, &[sent]).expect("valid signature");
-    assert_eq!(drain(&mut heads).1, []);
-}
-
-#[test]
-fn restore_of_a_backup_from_just_after_a_rollback_is_detected_too() {
-    let mut backup = None;
-    for (ms, forgotten) in [(0, INCARNATION - 100), (600_000, (START + 300_000) << 22)] {
-        let (crypto, stored) = (Arc::new(CountingCrypto::default()), backup.take());
-        let (local, seed) = (identity(0), [1; 32]);
-        let mut heads = Heads::new(crypto, &local, community(), seed, now(ms), stored.as_ref());
-        heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
-        heads.handle_link_up(now(ms), LinkId(1), id(1));
-        let sent = head(0, (forgotten, 1), &default_state(), START);
-        receive(&mut heads, ms + 10, 1, &[sent]).expect("valid signature");
-        let mut reports = 0;
-        while let Some(action) = heads.poll() {
-            match action {
-                HeadAction::Persist { value, .. } => backup = Some(value),
-                HeadAction::Notify(HeadEvent::RollbackDetected { .. }) => reports += 1,
-                _ => {}
-            }
-        }
-        assert_eq!(reports, 1, "at {ms} ms");
-    }
-}
-
-#[test]
 fn reconnecting_peer_is_sent_the_last_status_report_that_it_published() {
     let (mut heads, _) = bot();
     let third = head(3, (INCARNATION, 7), &default_state(), START);
@@ -516,98 +347,6 @@ fn reconnecting_peer_is_sent_the_last_status_report_that_it_published() {
     let is_match = |relayed: &RelayedHead| relayed.head == RawHead(*third.as_bytes());
     assert!(sent.iter().any(|(to, sent)| *to == 3
         && matches!(sent, HeadMessage::Heads(relayed) if relayed.iter().any(is_match))));
-}
-
-#[test]
-fn member_metadata_is_fetched_once_and_forwarded_to_waiting_peers() {
-    let (mut heads, _) = bot();
-    let info = BotInfo {
-        software: "heron".into(),
-        ..BotInfo::default()
-    };
-    let bytes = info.to_bytes().expect("info fits");
-    let state = HeadState {
-        info_hash: BotInfoHash::of(&bytes),
-        ..default_state()
-    };
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(3, (INCARNATION, 1), &state, START)],
-    )
-    .expect("valid signature");
-    let request = HeadMessage::GetInfo(vec![state.info_hash]);
-    assert_eq!(drain(&mut heads).0, [(1, request.clone())]);
-    heads
-        .handle_message(now(100), LinkId(2), request.clone())
-        .expect("valid request");
-    heads.handle_timeout(now(100));
-    drain(&mut heads);
-    heads
-        .handle_message(now(300), LinkId(1), HeadMessage::Info(bytes.clone()))
-        .expect("valid info");
-    assert_eq!(
-        drain(&mut heads),
-        (
-            vec![(2, HeadMessage::Info(bytes.clone()))],
-            vec![HeadEvent::InfoAvailable { member: id(3) }]
-        )
-    );
-    assert_eq!(heads.info(&id(3)), Some(info));
-    // H-12.4: unrequested bot info is dropped.
-    heads
-        .handle_message(
-            now(300),
-            LinkId(1),
-            HeadMessage::Info(Bytes::from_static(b"spam")),
-        )
-        .expect("unrequested info is not an error");
-    assert_eq!(drain(&mut heads), (vec![], vec![]));
-    // To limit amplification, repeating a hash in one request yields one response.
-    let request = HeadMessage::GetInfo(vec![state.info_hash; MAX_REQUESTED]);
-    heads
-        .handle_message(now(300), LinkId(2), request)
-        .expect("valid request");
-    assert_eq!(drain(&mut heads).0, [(2, HeadMessage::Info(bytes))]);
-}
-
-#[test]
-fn member_metadata_request_is_retried_on_other_links_with_backoff() {
-    let (mut heads, _) = bot();
-    let state = HeadState {
-        info_hash: BotInfoHash([7; 16]),
-        ..default_state()
-    };
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(3, (INCARNATION, 1), &state, START)],
-    )
-    .expect("valid signature");
-    let mut asked = Vec::new();
-    for second in 0..2_000 {
-        heads.handle_timeout(now(second * 1000));
-        let sent = drain(&mut heads).0.into_iter();
-        asked.extend(
-            sent.filter(|(_, sent)| matches!(sent, HeadMessage::GetInfo(_)))
-                .map(|(to, _)| (second, to)),
-        );
-    }
-    assert_eq!(
-        asked,
-        [
-            (0, 1),
-            (2, 2),
-            (6, 1),
-            (14, 2),
-            (30, 1),
-            (62, 2),
-            (126, 1),
-            (254, 2)
-        ]
-    );
 }
 
 proptest! {
@@ -672,41 +411,6 @@ proptest! {
             prop_assert!(bytes.len() <= 64 * asked + 40_000, "{} bytes for {asked}", bytes.len());
         }
     }
-}
-
-#[test]
-fn bot_info_that_a_relay_withholds_is_requested_from_its_author() {
-    let (mut heads, _) = bot();
-    let state = HeadState {
-        info_hash: BotInfoHash::of(b"info"),
-        ..default_state()
-    };
-    let requests = |heads: &mut Heads| {
-        let sent = drain(heads).0.into_iter();
-        sent.filter(|(_, message)| matches!(message, HeadMessage::GetInfo(_)))
-            .map(|(link, _)| link)
-            .collect::<Vec<_>>()
-    };
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(2, (INCARNATION, 1), &state, START)],
-    )
-    .unwrap();
-    assert_eq!(requests(&mut heads), [2]);
-
-    let (mut heads, _) = bot();
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(3, (INCARNATION, 1), &state, START)],
-    )
-    .unwrap();
-    assert_eq!(requests(&mut heads), [1]);
-    heads.handle_link_up(now(0), LinkId(3), id(3));
-    assert_eq!(requests(&mut heads), [3]);
 }
 
 #[test]
