@@ -1,16 +1,16 @@
-//! Tests of the replication, storage and deletion of blobs.
+//! How blobs are fetched and served, and with which windows, queues and timeouts.
 
-use interbot_testkit::network::{Interceptor, Simulation};
+use interbot_testkit::network::Interceptor;
 
-use super::network::*;
 use super::*;
-use crate::crypto::InsecureCrypto;
-use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN};
+use crate::protocol::data::replica::blobs::FragmentOutcome::{
+    self, Absent, Complete, Ignored, Partial,
+};
+use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN, sync};
 use crate::storage::BLOB_PREFIX;
 
-const SECOND: Duration = Duration::from_secs(1);
-const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a pseudo-random value of `length` bytes, which is different for each `seed`.
 pub(super) fn blob(seed: usize, length: usize) -> Bytes {
@@ -22,14 +22,8 @@ pub(super) fn blob(seed: usize, length: usize) -> Bytes {
     value.into()
 }
 
-fn value_of(value: &[u8]) -> Value {
+pub(super) fn value_of(value: &[u8]) -> Value {
     Value::from_bytes(value).unwrap()
-}
-
-/// Returns the storage key under which `bot` has `value`.
-fn key_of(sim: &mut ReplicaSim, bot: usize, value: &[u8]) -> Bytes {
-    let blobs = &sim.replica(bot).blobs;
-    blobs.storage_key(&value_of(value).hash()).unwrap()
 }
 
 /// Returns `true` if `blob` is durable on the disk of `bot`.
@@ -38,7 +32,7 @@ pub(super) fn has_blob(sim: &ReplicaSim, bot: usize, blob: &Bytes) -> bool {
 }
 
 /// Returns the total length of the blobs on the disk of `bot`.
-fn blob_bytes(sim: &ReplicaSim, bot: usize) -> usize {
+pub(super) fn blob_bytes(sim: &ReplicaSim, bot: usize) -> usize {
     let items = sim.net.disk(bot).items.iter();
     items
         .filter(|(key, _)| key.starts_with(BLOB_PREFIX.as_bytes()))
@@ -47,7 +41,7 @@ fn blob_bytes(sim: &ReplicaSim, bot: usize) -> usize {
 }
 
 /// Reads the value that `author` wrote under `key` from the replica of `bot`.
-fn read(sim: &mut ReplicaSim, bot: usize, author: usize, key: &str) -> Option<Value> {
+pub(super) fn read(sim: &mut ReplicaSim, bot: usize, author: usize, key: &str) -> Option<Value> {
     let (now, author) = (sim.clock(bot).wall, identity(author).id());
     Some(
         sim.replica(bot)
@@ -58,7 +52,7 @@ fn read(sim: &mut ReplicaSim, bot: usize, author: usize, key: &str) -> Option<Va
 }
 
 /// Makes `bot` load a blob, and returns the results that it has reported five seconds later.
-fn load(sim: &mut ReplicaSim, bot: usize, hash: ValueHash) -> Vec<Option<Bytes>> {
+pub(super) fn load(sim: &mut ReplicaSim, bot: usize, hash: ValueHash) -> Vec<Option<Bytes>> {
     sim.bots[bot].events.clear();
     sim.with(bot, |replica, now| replica.load_blob(now, hash));
     sim.run_for(5 * SECOND);
@@ -70,7 +64,7 @@ fn load(sim: &mut ReplicaSim, bot: usize, hash: ValueHash) -> Vec<Option<Bytes>>
 }
 
 /// Returns a message that pushes an entry of `author` without its blob.
-fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMessage {
+fn push_without_blob(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMessage {
     let version = EntryVersion::at(sim.clock(author).wall);
     let entry = UnsignedEntry {
         author: identity(author).id(),
@@ -96,7 +90,7 @@ fn withhold_blobs(sim: &mut ReplicaSim, bot: usize) {
 }
 
 /// Returns a community of `bots` members, of which the first `linked` form a synchronised chain.
-fn chain(bots: usize, linked: usize) -> ReplicaSim {
+pub(super) fn chain(bots: usize, linked: usize) -> ReplicaSim {
     let mut sim = ReplicaSim::new(bots, 1);
     sim.connect_tree(0..linked, 1);
     sim.run_until_synced(&Vec::from_iter(0..linked), SYNC_TIMEOUT);
@@ -211,111 +205,6 @@ fn blob_of_future_entry_is_fetched_only_when_the_entry_is_accepted() {
     sim.run_for(120 * SECOND);
     assert_eq!(read(&mut sim, 1, 0, "long"), Some(value_of(&value)));
     assert_eq!(load(&mut sim, 1, value_of(&value).hash()), [Some(value)]);
-}
-
-#[test]
-fn overwritten_blobs_are_collected_by_size() {
-    let mut sim = chain(2, 2);
-    // Many small entries must not delay the collection of a few large blobs.
-    for key in 0..1_000 {
-        sim.put(0, &format!("{key}"), "short");
-    }
-    let constant = blob(0, 2_000);
-    for round in 1..=200 {
-        sim.put(0, "hot", blob(round, MAX_VALUE_LEN));
-        sim.put(0, "constant", constant.clone());
-        sim.run_for(Duration::from_millis(50));
-        for bot in 0..2 {
-            // The history keeps 16 earlier values of the key (E-11).
-            assert!(
-                blob_bytes(&sim, bot) < (24 + 16) * MAX_VALUE_LEN,
-                "bot {bot}, round {round}"
-            );
-        }
-    }
-    assert!(
-        read(&mut sim, 1, 0, "hot").is_some(),
-        "overwrites starve the neighbour"
-    );
-    sim.run_for(60 * SECOND);
-    for bot in 0..2 {
-        assert!(has_blob(&sim, bot, &constant) && has_blob(&sim, bot, &blob(200, MAX_VALUE_LEN)));
-        let replica = sim.replica(bot);
-        let referenced: usize = replica
-            .store
-            .blob_refs
-            .iter()
-            .map(|hash| replica.blobs.get(hash).unwrap().length as usize)
-            .sum();
-        assert_eq!(blob_bytes(&sim, bot), referenced);
-    }
-}
-
-#[test]
-fn restart_deletes_orphaned_blobs_and_discards_entries_without_blobs() {
-    let mut sim = chain(2, 2);
-    let (lost, orphan) = (blob(1, 5_000), blob(2, 5_000));
-    sim.put(0, "key", lost.clone());
-    sim.run_for(SECOND);
-    let key = key_of(&mut sim, 1, &lost);
-    sim.crash(1);
-    let items = &mut sim.net.disk_mut(1).items;
-    items.remove(&key).unwrap();
-    items.insert(format!("{BLOB_PREFIX}{:052}", 0).into(), orphan);
-    sim.start(1);
-    sim.run_for(SECOND);
-    assert_eq!(
-        (read(&mut sim, 1, 0, "key"), blob_bytes(&sim, 1)),
-        (None, 0)
-    );
-    sim.link(0, 1);
-    sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
-    assert_eq!(load(&mut sim, 1, value_of(&lost).hash()), [Some(lost)]);
-}
-
-#[test]
-fn corrupted_blob_in_storage_is_refetched_or_its_entry_discarded() {
-    let mut sim = chain(2, 2);
-    let value = blob(3, 20_000);
-    let hash = value_of(&value).hash();
-    let corrupt = |sim: &mut ReplicaSim| {
-        let key = key_of(sim, 1, &value);
-        sim.net
-            .disk_mut(1)
-            .items
-            .insert(key, Bytes::from_static(b"corrupted"));
-    };
-    sim.put(0, "key", value.clone());
-    sim.run_for(5 * SECOND);
-    corrupt(&mut sim);
-    assert_eq!(load(&mut sim, 1, hash), [Some(value.clone())]);
-    assert!(has_blob(&sim, 1, &value));
-    assert_eq!(read(&mut sim, 1, 0, "key"), Some(value_of(&value)));
-
-    sim.crash(0);
-    sim.run_for(SECOND);
-    corrupt(&mut sim);
-    assert_eq!(load(&mut sim, 1, hash), [None]);
-    assert_eq!(read(&mut sim, 1, 0, "key"), None);
-    assert_eq!(load(&mut sim, 1, ValueHash([1; 32])), [None]);
-}
-
-#[test]
-fn blobs_are_stored_in_the_order_of_their_arrival_across_restarts() {
-    let mut sim = ReplicaSim::new(1, 1);
-    let values = Vec::from_iter((0..20).map(|seed| blob(seed, 2_000)));
-    for (key, value) in values.iter().enumerate() {
-        sim.put(0, &format!("{key}"), value.clone());
-        sim.run_for(SECOND);
-        sim.crash(0);
-        sim.start(0);
-    }
-    assert!(
-        values
-            .iter()
-            .map(|value| key_of(&mut sim, 0, value))
-            .is_sorted()
-    );
 }
 
 #[test]
@@ -436,7 +325,7 @@ fn flood_of_entries_whose_blobs_never_come_is_bounded_and_expires() {
             length: 60_000,
             hash: ValueHash(*blake3::hash(&key.to_be_bytes()).as_bytes()),
         };
-        let message = push_of(&sim, 2, &format!("{key}"), &value);
+        let message = push_without_blob(&sim, 2, &format!("{key}"), &value);
         let result = sim.with(1, |replica, now| replica.handle_message(now, link, message));
         assert_eq!(result.is_ok(), key < 8_192);
     }
@@ -513,7 +402,7 @@ fn entry_with_false_length_or_hash_of_stored_blob_is_not_accepted() {
         (4_000, hash, Err(DataMessageError::Dropped)),
         (5_000, same_storage_key, Ok(())),
     ] {
-        let message = push_of(&sim, 1, "key", &Value::Blob { length, hash });
+        let message = push_without_blob(&sim, 1, "key", &Value::Blob { length, hash });
         assert_eq!(
             sim.with(0, |replica, now| replica.handle_message(now, link, message)),
             expected
@@ -522,4 +411,324 @@ fn entry_with_false_length_or_hash_of_stored_blob_is_not_accepted() {
         assert_eq!(read(&mut sim, 0, 1, "key"), None);
     }
     assert!(has_blob(&sim, 0, &value));
+}
+
+const FULL: usize = MAX_PAYLOAD_LEN;
+
+struct Fetching {
+    fetchers: BlobFetchers,
+    signed: SignedEntry,
+}
+
+impl Fetching {
+    fn new() -> Self {
+        let mut fetchers = BlobFetchers::default();
+        fetchers.insert(ANN);
+        fetchers.insert(BOB);
+        let signed = entry(1, 0, "a", b"");
+        Self { fetchers, signed }
+    }
+
+    fn offer_as(&mut self, origin: EntryOrigin, link: LinkId, blob: BlobRef) -> bool {
+        self.fetchers
+            .want(link, EntryHash([0; 32]), &self.signed, blob, origin)
+    }
+
+    fn offer(&mut self, link: LinkId, blob: BlobRef) -> bool {
+        self.offer_as(EntryOrigin::Push, link, blob)
+    }
+
+    /// Returns the blobs that are requested on `link` at this time.
+    fn requests(&mut self, ms: u64, link: LinkId) -> Vec<ValueHash> {
+        self.fetchers.fill_windows(at(ms));
+        let mut all = Vec::new();
+        while let Some(DataMessage::BlobRequest(hashes)) = self.fetchers.next(link) {
+            assert!((1..=504).contains(&hashes.len()));
+            all.extend(hashes);
+        }
+        all
+    }
+
+    fn receive(&mut self, ms: u64, fragment: BlobFragment) -> FragmentOutcome {
+        self.fetchers
+            .handle_fragment(at(ms), ANN, &fragment)
+            .unwrap()
+    }
+}
+
+#[test]
+fn request_window_is_limited_in_blobs_and_bytes() {
+    for (length, window) in [(1_025, 2_048), (32_768, 128)] {
+        let mut bot = Fetching::new();
+        for number in 0..window + 2 {
+            bot.offer(ANN, numbered_blob(number, length));
+        }
+        assert_eq!(bot.requests(0, ANN).len(), window as usize);
+
+        let outcome = bot.receive(0, fragment(numbered_blob(0, length), 0, 0));
+        assert!(matches!(outcome, Absent(entries) if entries.len() == 1));
+        assert_eq!(bot.requests(0, ANN).len(), 1);
+    }
+}
+
+#[test]
+fn waiting_entries_pause_sessions_and_are_limited() {
+    let mut bot = Fetching::new();
+    for number in 0..=8_192 {
+        assert_eq!(bot.fetchers.is_congested(ANN), number >= 4_096);
+        assert_eq!(bot.offer(ANN, numbered_blob(number, 2_000)), number < 8_192);
+    }
+}
+
+#[test]
+fn blobs_that_arrive_from_elsewhere_cannot_grow_the_queue_and_are_not_requested() {
+    let mut bot = Fetching::new();
+    let blob = numbered_blob(0, 2_000);
+    assert_limit(32_768, || {
+        bot.fetchers.take_waiting(&blob.hash);
+        bot.offer(ANN, blob)
+    });
+    assert_eq!(bot.requests(0, ANN), []);
+}
+
+#[test]
+fn neighbour_that_responds_without_reading_cannot_grow_the_unsent_requests() {
+    let mut bot = Fetching::new();
+    for number in 0..4_097 {
+        let blob = numbered_blob(number, 2_000);
+        bot.offer(ANN, blob);
+        bot.fetchers.fill_windows(at(0));
+        bot.receive(0, fragment(blob, 0, 0));
+    }
+    assert!(!bot.fetchers.has_next(ANN));
+}
+
+#[test]
+fn waiting_entry_passes_from_a_push_to_a_session_but_not_back() {
+    let mut bot = Fetching::new();
+    let blob = numbered_blob(0, 2_000);
+    for origin in [
+        EntryOrigin::Push,
+        EntryOrigin::Session,
+        EntryOrigin::Push,
+        EntryOrigin::Upload,
+    ] {
+        bot.offer_as(origin, ANN, blob);
+    }
+    assert!(bot.fetchers.has_waiting(ANN, EntryOrigin::Session));
+    assert!(bot.fetchers.has_waiting_sync_entries(ANN));
+    assert!(!bot.fetchers.has_waiting(ANN, EntryOrigin::Push));
+
+    bot.fetchers.take_waiting(&blob.hash);
+    assert!(!bot.fetchers.has_waiting(ANN, EntryOrigin::Session));
+}
+
+#[test]
+fn entries_with_one_blob_are_released_oldest_first() {
+    let mut fetchers = Fetching::new().fetchers;
+    let blob = numbered_blob(0, 2_000);
+    for (hash, ms) in [(1, 9), (2, 5)] {
+        fetchers.want(
+            ANN,
+            EntryHash([hash; 32]),
+            &entry(1, ms, "a", b""),
+            blob,
+            EntryOrigin::Push,
+        );
+    }
+    assert_eq!(fetchers.take_waiting(&blob.hash)[0].1.version(), date(5));
+}
+
+#[test]
+fn idle_neighbour_is_asked_after_three_seconds_for_a_blob_that_is_still_missing() {
+    let mut bot = Fetching::new();
+    let [arrived, missing] = [1, 2].map(|number| numbered_blob(number, 2_000));
+    for link in [ANN, BOB] {
+        bot.offer(link, arrived);
+        bot.offer(link, missing);
+    }
+    assert_eq!(bot.requests(0, BOB), []);
+    assert_eq!(bot.fetchers.wake_at(at(0)), Some(at(3_000)));
+
+    bot.fetchers.take_waiting(&arrived.hash);
+    assert_eq!(bot.requests(2_999, BOB), []);
+    assert_eq!(bot.requests(3_000, BOB), [missing.hash]);
+}
+
+#[test]
+fn duplicate_request_waits_for_the_window_and_for_other_blobs() {
+    // The window holds 128 of these blobs.
+    for (others, wake_at) in [(128, 3_000), (129, 30_000)] {
+        let mut bot = Fetching::new();
+        bot.offer(ANN, numbered_blob(0, 32_768));
+        for number in 0..=others {
+            bot.offer(BOB, numbered_blob(number, 32_768));
+        }
+        bot.requests(0, BOB);
+        assert_eq!(bot.fetchers.wake_at(at(0)), Some(at(wake_at)));
+        assert_eq!(bot.requests(3_000, BOB), []);
+        assert_eq!(bot.fetchers.wake_at(at(3_000)), Some(at(30_000)));
+    }
+}
+
+#[test]
+fn only_the_next_fragment_continues_a_blob_and_restarts_the_timeout() {
+    let mut bot = Fetching::new();
+    let [first, second] = [FULL + 1, FULL + 2].map(blob_of_zeros);
+    bot.offer(ANN, first);
+    bot.offer(ANN, second);
+    bot.requests(0, ANN);
+    assert!(matches!(bot.receive(0, fragment(first, FULL, 1)), Ignored));
+    assert!(matches!(bot.receive(1, fragment(first, 0, FULL)), Partial));
+    assert!(matches!(bot.receive(2, fragment(second, FULL, 2)), Ignored));
+    assert!(matches!(bot.receive(2, fragment(first, 1, 1)), Ignored));
+    assert_eq!(bot.fetchers.wake_at(at(2)), Some(at(30_001)));
+
+    assert!(matches!(
+        bot.receive(3, fragment(first, FULL, 1)),
+        Complete(_)
+    ));
+    assert_eq!(bot.fetchers.wake_at(at(3)), Some(at(30_003)));
+    bot.receive(4, fragment(second, 0, 0));
+    assert_eq!(bot.fetchers.wake_at(at(4)), None);
+}
+
+#[test]
+fn restarted_short_long_or_false_fragment_is_a_violation() {
+    let blob = numbered_blob(0, FULL as u32 + 2);
+    for (offset, len, error) in [
+        (0, FULL, DataMessageError::Malformed),
+        (FULL, 1, DataMessageError::Malformed),
+        (FULL, 3, DataMessageError::Malformed),
+        (FULL, 2, DataMessageError::InvalidSignature),
+    ] {
+        let mut bot = Fetching::new();
+        bot.offer(ANN, blob);
+        bot.requests(0, ANN);
+        bot.receive(0, fragment(blob, 0, FULL));
+        let next = fragment(blob, offset, len);
+        assert_eq!(
+            bot.fetchers.handle_fragment(at(0), ANN, &next).err(),
+            Some(error)
+        );
+    }
+}
+
+#[test]
+fn server_reads_each_blob_once_and_only_256_kib_ahead() {
+    let mut index = BlobIndex::default();
+    let mut server = BlobServer::default();
+    let value = zeros(32_768);
+    for number in 0..10 {
+        let blob = numbered_blob(number, 32_768);
+        index.store(blob, &value, &mut DataOutbox::default());
+        server.enqueue(vec![blob.hash; 2]);
+    }
+    let loading = Vec::from_iter(from_fn(|| server.next_to_load(&index)));
+    assert_eq!(
+        loading,
+        Vec::from_iter((0..8).map(|number| numbered_blob(number, 32_768)))
+    );
+
+    server.handle_loaded(&loading[0].hash, Some(&value));
+    assert_eq!(server.next_to_load(&index), None);
+    assert_limit(3, || server.next().is_some());
+    assert_limit(1, || server.next_to_load(&index).is_some());
+}
+
+#[test]
+fn server_limits_its_queue_and_the_fragments_of_a_message() {
+    let mut server = BlobServer::default();
+    let absent = numbered_blob(0, 0);
+    assert_limit(64, || server.enqueue(vec![absent.hash; 64]));
+    assert_eq!(server.next_to_load(&BlobIndex::default()), None);
+    let full = Some(DataMessage::Blobs(vec![fragment(absent, 0, 0); 64]));
+    assert_limit(64, || server.next() == full);
+}
+
+#[test]
+fn blob_that_is_offered_again_is_not_requested_twice() {
+    let mut bot = Fetching::new();
+    let blob = numbered_blob(0, 2_000);
+    for (ms, requests) in [(0, 1), (1, 0), (5_000, 0)] {
+        bot.fetchers.take_waiting(&blob.hash);
+        bot.offer(ANN, blob);
+        assert_eq!(bot.requests(ms, ANN).len(), requests);
+    }
+    assert_eq!(
+        [29_999, 30_000].map(|ms| bot.fetchers.take_overdue(at(ms)).len()),
+        [0, 1]
+    );
+
+    bot.offer(ANN, blob);
+    assert_eq!(bot.requests(31_000, ANN), []);
+    assert_eq!(bot.fetchers.take_overdue(at(60_000)).len(), 1);
+}
+
+// ---- Blobs ----
+
+#[test]
+fn attached_blob_must_have_the_declared_length() {
+    let mut signed = entry(3, 0, "a", &zeros(2_000)).bytes().to_vec();
+    // The hash and the signature follow the length.
+    let last_byte = signed.len() - 32 - 64 - 1;
+    signed[last_byte] ^= 1;
+    let message = DataMessage::Entry {
+        signed: signed.into(),
+        value: zeros(2_000),
+    };
+    assert_eq!(Bot::linked().receive(ANN, message), MALFORMED);
+}
+
+#[test]
+fn blob_of_a_refused_entry_is_not_requested() {
+    let mut bot = Bot::linked();
+    assert_eq!(
+        bot.receive(ANN, push_of(&entry(3, HOUR, "a", &zeros(2_000)))),
+        DROPPED
+    );
+    assert_eq!(bot.sent(ANN), []);
+}
+
+#[test]
+fn synced_entry_that_does_not_get_its_blob_is_named_in_a_divergence() {
+    let obstacles: [fn(&mut Bot); 3] = [
+        // The request times out.
+        |_| (),
+        |bot| bot.await_blobs(8_192),
+        |bot| {
+            let shorter = BlobRef {
+                length: 1_999,
+                ..blob_of_zeros(2_000)
+            };
+            bot.replica
+                .blobs
+                .store(shorter, &zeros(1_999), &mut bot.replica.out);
+        },
+    ];
+    for obstacle in obstacles {
+        let mut bot = Bot::linked();
+        obstacle(&mut bot);
+        let signed = entry(3, 0, "a", &zeros(2_000));
+        let entry = bot.replica.store.tree_entry(&signed);
+        let payload = signed.bytes().clone();
+        bot.replica
+            .receive_synced(
+                ANN,
+                &[sync::ReceivedEntry { entry, payload }],
+                EntryOrigin::Upload,
+            )
+            .unwrap();
+        for ms in [0, 30_000] {
+            bot.wait_until(ms);
+        }
+
+        bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+        let neighbours = &mut bot.replica.neighbours;
+        for _ in 0..2 {
+            neighbours.on_session_ended(at(HOUR), ANN, Diverged, 0);
+        }
+        let divergence = neighbours.pop_divergence(at(HOUR), || Root([0; 32]));
+        assert_eq!(divergence.unwrap().first_rejected, Some(entry.key));
+    }
 }

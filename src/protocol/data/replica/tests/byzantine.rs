@@ -3,13 +3,10 @@
 use alloc::rc::Rc;
 use core::cell::Cell;
 
-use interbot_testkit::network::{Interceptor, Rng, Simulation};
+use interbot_testkit::network::{Interceptor, Rng};
 
-use super::network::*;
 use super::*;
-use crate::crypto::InsecureCrypto;
-use crate::protocol::data::replica::root_query::{RootQuery, RootReport};
-use crate::protocol::data::{EntryVersion, Quota, Root, TreeKeyHasher};
+use crate::protocol::data::{EntryVersion, TreeKeyHasher};
 use crate::wire::{Codec, FixedReader};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,10 +3,9 @@
 use alloc::rc::Rc;
 use core::cell::Cell;
 
-use interbot_testkit::network::{LinkConfig, Simulation};
+use interbot_testkit::network::LinkConfig;
 
 use super::blobs::{blob, has_blob};
-use super::network::*;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,8 +1,5 @@
 //! Tests that honest replicas converge, and that they report their sync state correctly.
 
-use interbot_testkit::network::Simulation;
-
-use super::network::*;
 use super::*;
 use crate::protocol::data::store::StoreEvent;
 

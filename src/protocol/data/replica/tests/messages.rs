@@ -1,20 +1,17 @@
-//! Test vectors for the data replication messages, and a check that corrupted messages have no
-//! effect on a replica.
+//! The encoding of the data replication messages: its limits, its test vectors, and that
+//! corrupted messages have no effect on a replica.
 
 use bytes::BytesMut;
 use interbot_testkit::vectors::{check, hex, with};
 use serde_json::{Value as Json, json};
 
-use super::network::{NOTES, community, encode};
 use super::*;
 use crate::crypto::{RustCrypto, sha256};
-use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::replica::message::BlobFragment;
 use crate::protocol::data::replica::query_routing::is_sampled;
-use crate::protocol::data::replica::root_query::{RootQuery, RootQueryId, RootReport};
+use crate::protocol::data::replica::root_query::RootQueryId;
 use crate::protocol::data::store::MergeOutcome;
-use crate::protocol::data::{EntryVersion, Quota, Root, sync};
-use crate::wire::{CborWriter, Codec, FixedReader};
+use crate::protocol::data::{EntryVersion, sync};
+use crate::wire::{CborWriter, FixedReader};
 
 const WALL: u64 = 1_760_000_000_000;
 
@@ -328,6 +325,57 @@ fn data_message_with_flipped_bit_has_no_effect() {
             matches!(name, "status" | "backlog" | "mute" | "quota"),
             "{name}"
         );
+    }
+}
+
+#[test]
+fn messages_are_decoded_only_up_to_their_limits() {
+    #[track_caller]
+    fn assert_maximum(limit: usize, message: impl Fn(usize) -> DataMessage) {
+        let is_decoded = |size| {
+            let mut out = BytesMut::new();
+            message(size).encode(&mut out);
+            DataMessage::decode(&out.freeze()).is_ok()
+        };
+        assert_eq!([limit, limit + 1].map(is_decoded), [true, false]);
+    }
+
+    let blob = numbered_blob(0, 0);
+    assert_maximum(16_128, |len| DataMessage::SyncRequest(zeros(len)));
+    assert_maximum(16_128, |len| DataMessage::SyncResponse(zeros(len)));
+    assert_maximum(16_128, |len| {
+        DataMessage::Blobs(vec![fragment(blob, 0, len)])
+    });
+    assert_maximum(64, |count| {
+        DataMessage::Blobs(vec![fragment(blob, 0, 1); count])
+    });
+    assert_maximum(504, |count| {
+        DataMessage::BlobRequest(vec![blob.hash; count])
+    });
+    // The framing takes 7 bytes.
+    assert_maximum(16_384 - 7, |len| DataMessage::Entry {
+        signed: zeros(len),
+        value: Bytes::new(),
+    });
+}
+
+#[test]
+fn empty_response_incomplete_fragment_and_unknown_flag_are_malformed() {
+    let mut response = BytesMut::new();
+    DataMessage::SyncResponse(Bytes::new()).encode(&mut response);
+    let mut blobs = BytesMut::new();
+    CborWriter(&mut blobs)
+        .array(5)
+        .uint(48)
+        .bytes(&[0; 32])
+        .uint(0)
+        .bytes(&[]);
+    let mut flag = BytesMut::new();
+    mute(1, true).encode(&mut flag);
+    *flag.last_mut().unwrap() = 2;
+
+    for bytes in [response, blobs, flag].map(BytesMut::freeze) {
+        assert!(DataMessage::decode(&bytes).is_err(), "{bytes:?}");
     }
 }
 

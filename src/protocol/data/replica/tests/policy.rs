@@ -1,12 +1,9 @@
 //! Tests of replicas under changes of the membership and the quota, long absences, and rollback of
 //! storage.
 
-use interbot_testkit::network::Simulation;
-
-use super::network::*;
 use super::*;
 use crate::protocol::data::store::{ChangeCause, StoreEvent};
-use crate::protocol::data::{Governance, Quota, RemovalCutoff};
+use crate::protocol::data::{Governance, RemovalCutoff};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -266,6 +263,95 @@ fn differing_fixed_quotas_warn_and_differing_replicas_do_not_report_synchronised
             "bot {bot}"
         );
     }
+}
+
+#[test]
+fn policy_that_admits_other_entries_starts_a_round() {
+    let quota = Quota::new(1, 1);
+    let readers = [(id(3), RemovalCutoff::VoidsAll)].into();
+    let former_members = [(id(9), None)].into();
+    for (policy, starts_round) in [
+        (policy(5), false),
+        (DataPolicy { quota, ..policy(4) }, true),
+        (
+            DataPolicy {
+                readers,
+                ..policy(4)
+            },
+            true,
+        ),
+        (
+            DataPolicy {
+                former_members,
+                ..policy(4)
+            },
+            true,
+        ),
+    ] {
+        let mut bot = Bot::synchronised();
+        let announced = (policy.quota == quota).then_some(DataMessage::Quota(quota));
+        bot.replica.set_policy(bot.now, policy);
+        assert_eq!(bot.sent(ANN).pop(), announced);
+        bot.wait_until(15_000);
+        assert_eq!(bot.replica.round.is_collecting_reports(), starts_round);
+    }
+}
+
+#[test]
+fn sole_member_trusts_itself_after_an_hour_unless_it_was_restored() {
+    let restored = (Bytes::from(crate::storage::DATA_RESTORED_KEY), zeros(1));
+    for (members, items, ms, has_doubts) in [
+        (1, vec![], HOUR, false),
+        (1, vec![], HOUR - 1, true),
+        (2, vec![], HOUR, true),
+        (1, vec![restored], HOUR, true),
+    ] {
+        let mut bot = Bot::restore(members, items);
+        bot.wait_until(ms);
+        bot.replica.set_clock_offset(None, false);
+        assert_eq!(bot.replica.doubts_clock(), has_doubts);
+        bot.replica.set_clock_offset(Some(0), true);
+        assert!(!bot.replica.doubts_clock());
+    }
+}
+
+#[test]
+fn garbage_is_collected_once_the_bot_is_confirmed_or_alone() {
+    for (mut bot, is_collected) in [
+        (Bot::synchronised(), true),
+        (Bot::restore(1, Vec::new()), true),
+        (Bot::linked(), false),
+    ] {
+        bot.replica
+            .put(bot.now, NOTES, "a", zeros(1), None)
+            .unwrap();
+        bot.replica.delete(bot.now, NOTES, "a").unwrap();
+        bot.wait_until(1_000 * HOUR);
+        let entry = bot
+            .replica
+            .store()
+            .provenance(bot.now.wall, NOTES, None, "a");
+        assert_eq!(entry.is_none(), is_collected);
+    }
+}
+
+#[test]
+fn quotas_are_not_compared_if_voters_decide_them() {
+    let mut bot = Bot::linked();
+    let governance = Governance::Voted {
+        voting_period: Duration::ZERO,
+    };
+    bot.replica.set_policy(
+        bot.now,
+        DataPolicy {
+            governance,
+            ..policy(4)
+        },
+    );
+    bot.receive(ANN, DataMessage::Quota(Quota::new(1, 1)))
+        .unwrap();
+    assert_eq!(bot.actions(), []);
+    assert_eq!(bot.replica.quota_message(), None);
 }
 
 #[test]

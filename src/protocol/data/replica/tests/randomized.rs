@@ -3,9 +3,8 @@
 
 use alloc::collections::BTreeMap;
 
-use interbot_testkit::network::{Rng, Simulation};
+use interbot_testkit::network::Rng;
 
-use super::network::*;
 use super::*;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(300);

@@ -320,3 +320,77 @@ fn watermark_trails_the_newest_entry_and_is_bounded_by_the_clock() {
     assert_eq!(watermark.as_of(wall), date(309_000));
     assert_eq!(watermark.settled(wall), date(9_000));
 }
+
+// ---- Rounds and policies ----
+
+#[test]
+fn equal_root_at_an_old_date_is_no_match() {
+    let mut bot = Bot::synchronised();
+    let old = bot.summary();
+    bot.receive(ANN, push_of(&entry(3, 6_000, "a", b"")))
+        .unwrap();
+    bot.wait_until(20_000);
+    bot.receive(ANN, DataMessage::Status(old)).unwrap();
+    assert_eq!(bot.replica.neighbours.next_session_at(), Some(at(30_001)));
+}
+
+#[test]
+fn two_unknown_roots_are_no_match() {
+    let mut bot = Bot::synchronised();
+    bot.receive(ANN, push_of(&entry(3, 9_000, "a", b"")))
+        .unwrap();
+    bot.receive(ANN, push_of(&entry(1, 9_000, "a", b"")))
+        .unwrap();
+    // The removal makes the earlier roots unknown.
+    bot.replica.set_policy(bot.now, policy(3));
+    bot.receive(
+        ANN,
+        DataMessage::Backlog(RootSummary {
+            root: None,
+            ..SUMMARY
+        }),
+    )
+    .unwrap();
+    assert_eq!(bot.session_link(), Some(ANN));
+}
+
+#[test]
+fn bot_claims_to_be_catching_up_only_if_a_round_is_about_to_confirm_it() {
+    for (mut bot, has_round, is_catching_up) in [
+        (Bot::linked(), false, true),
+        (unconfirmed(), false, false),
+        (unconfirmed(), true, true),
+        (Bot::synchronised(), true, false),
+    ] {
+        if has_round {
+            bot.replica.sync(bot.now);
+        }
+        bot.replica.send_status(ANN);
+        assert!(matches!(
+            bot.sent(ANN).pop(),
+            Some(DataMessage::Status(sent)) if sent.is_synchronised != is_catching_up
+        ));
+    }
+}
+
+#[test]
+fn differing_status_of_a_smaller_id_is_answered_unless_it_is_catching_up() {
+    for is_synchronised in [true, false] {
+        let mut bot = Bot::synchronised();
+        let link = LinkId(3);
+        bot.replica
+            .handle_link_up(bot.now, link, BotId::from_bytes_unchecked([0; 32]));
+        bot.sent(link);
+        for _ in 0..2 {
+            bot.receive(
+                link,
+                DataMessage::Status(RootSummary {
+                    is_synchronised,
+                    ..SUMMARY
+                }),
+            )
+            .unwrap();
+        }
+        assert_eq!(bot.sent(link).len(), usize::from(is_synchronised));
+    }
+}

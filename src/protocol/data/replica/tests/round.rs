@@ -257,3 +257,213 @@ fn new_entries_are_confirmed_by_the_remaining_query_before_another_session() {
         assert_eq!(round.best_neighbour(&[candidate(1, 0)]), next);
     }
 }
+
+///
+#[test]
+fn fetching_an_old_entry_withdraws_the_confirmation() {
+    let mut bot = Bot::synchronised();
+    let recent = entry(3, 5_000, "b", b"");
+    bot.fetch(core::slice::from_ref(&recent));
+    assert!(bot.is_synchronised());
+    bot.fetch(&[recent, note("a")]);
+    assert!(!bot.is_synchronised());
+}
+
+///
+#[test]
+fn diverged_session_with_a_neighbour_of_another_quota_withdraws_the_confirmation() {
+    let mut bot = Bot::synchronised();
+    for (quota, warnings) in [
+        (Quota::default(), 0),
+        (Quota::new(1, 1), 1),
+        (Quota::new(2, 2), 0),
+    ] {
+        bot.receive(ANN, DataMessage::Quota(quota)).unwrap();
+        assert_eq!(bot.actions().len(), warnings);
+    }
+    bot.fetch(&[]);
+    assert!(bot.is_synchronised());
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    assert!(!bot.is_synchronised());
+}
+
+///
+#[test]
+fn diverged_session_leaves_the_confirmation_to_a_round_in_progress() {
+    let mut bot = Bot::synchronised();
+    bot.receive(ANN, DataMessage::Quota(Quota::new(1, 1)))
+        .unwrap();
+    bot.replica.sync(bot.now);
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    assert!(bot.is_synchronised());
+}
+
+#[test]
+fn comparing_roots_asks_again_only_if_a_member_has_not_confirmed() {
+    for (members, unconfirmed) in [(3, vec![]), (4, vec![id(3)])] {
+        let mut bot = Bot::synchronised();
+        bot.replica.set_policy(bot.now, policy(members));
+        bot.fetch(&[]);
+        assert_eq!(bot.replica.compare_roots(bot.now), unconfirmed);
+        assert_eq!(bot.sent(ANN).len(), unconfirmed.len());
+    }
+}
+
+#[test]
+fn converged_session_of_either_side_starts_the_round_at_once() {
+    for is_served in [false, true] {
+        let mut bot = unconfirmed();
+        if is_served {
+            bot.receive(ANN, comparison()).unwrap();
+        }
+        let status = DataMessage::Status(bot.summary());
+        bot.receive(ANN, status).unwrap();
+        assert_eq!(bot.replica.round.is_collecting_reports(), is_served);
+    }
+    for (author, state) in [(3, SyncState::Querying), (9, SyncState::Confirming)] {
+        let mut bot = unconfirmed();
+        bot.fetch(&[entry(author, 1, "a", b"")]);
+        assert_eq!(bot.replica.state(), state);
+    }
+}
+
+#[test]
+fn round_starts_one_session_without_waiting_for_reports() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    bot.discard_output();
+    for (ms, has_requests) in [(1, true), (2, false), (5_000, false)] {
+        bot.wait_until(ms);
+        assert_eq!(!bot.sent(ANN).is_empty(), has_requests);
+    }
+}
+
+#[test]
+fn round_is_held_up_for_a_minute_by_a_neighbour_that_fetches_from_this_bot() {
+    let mut bot = Bot::linked();
+    bot.receive(BOB, push_of(&note("a"))).unwrap();
+    bot.receive(
+        ANN,
+        DataMessage::Status(RootSummary {
+            entries: 0,
+            ..SUMMARY
+        }),
+    )
+    .unwrap();
+    for (ms, is_waiting) in [(5_000, true), (59_000, true), (60_000, false)] {
+        bot.now = now(ms);
+        bot.receive(ANN, comparison()).unwrap();
+        assert_eq!(bot.replica.round.is_collecting_reports(), is_waiting);
+    }
+    let next_query = bot.replica.round.wake_at();
+    assert_eq!(next_query, Some(at(63_000)));
+}
+
+///
+#[test]
+fn round_queries_again_before_the_next_session_if_one_has_delivered_entries() {
+    // The entry of a stranger keeps the session from confirming the root.
+    let refused = entry(9, 1, "a", b"");
+    for (entries, next_session) in [
+        (vec![refused.clone()], Some(BOB)),
+        (vec![refused, note("a")], None),
+    ] {
+        let mut bot = Bot::linked();
+        for link in [ANN, BOB] {
+            bot.receive(link, DataMessage::Status(SUMMARY)).unwrap();
+        }
+        bot.wait_until(5_000);
+        bot.fetch(&entries);
+        assert_eq!(bot.session_link(), next_session);
+    }
+}
+
+/// Returns a bot in its first round, whose root Bob and member 3 have confirmed.
+fn confirmed_without_ann() -> Bot {
+    let mut bot = Bot::linked();
+    bot.replica.handle_link_up(bot.now, LinkId(3), id(3));
+    let status = DataMessage::Status(bot.summary());
+    // The first STATUS only starts the round.
+    for link in [BOB, BOB, LinkId(3)] {
+        bot.receive(link, status.clone()).unwrap();
+    }
+    bot
+}
+
+///
+#[test]
+fn confirmed_round_does_not_skip_a_neighbour_with_another_root() {
+    let mut bot = confirmed_without_ann();
+    // Ann's root arrives just as the wait for the reports ends.
+    bot.now = now(5_000);
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    assert_eq!(bot.replica.state(), SyncState::Fetching { from: id(1) });
+}
+
+///
+#[test]
+fn round_returns_to_a_neighbour_that_reconnects_with_more_entries() {
+    let mut bot = confirmed_without_ann();
+    let matching = DataMessage::Status(bot.summary());
+    bot.receive(ANN, matching).unwrap();
+
+    bot.replica.handle_link_down(bot.now, ANN);
+    bot.replica.handle_link_up(bot.now, ANN, id(1));
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+    bot.wait_until(5_000);
+    assert_eq!(bot.replica.state(), SyncState::Fetching { from: id(1) });
+}
+
+/// The limit that follows R-16.
+#[test]
+fn neighbour_with_a_slow_clock_confirms_a_bot_that_lacks_its_entries() {
+    let mut bot = confirmed_without_ann();
+    // Ann's clock is 400 s slow. Her entries are recent, so the root that she announces is empty.
+    let summary = RootSummary {
+        as_of: watermark::max_as_of(UnixMillis(START - 400_000)),
+        entries: 100,
+        ..bot.summary()
+    };
+    bot.receive(ANN, DataMessage::Status(summary)).unwrap();
+    bot.wait_until(5_000);
+    let confirmed_by_all = SyncState::Synchronised { confirmations: 3 };
+    assert_eq!(bot.replica.state(), confirmed_by_all);
+}
+
+#[test]
+fn round_that_has_merged_nothing_reports_only_the_state() {
+    let mut bot = Bot::linked();
+    let status = DataMessage::Status(bot.summary());
+    for link in [ANN, BOB] {
+        bot.receive(link, status.clone()).unwrap();
+    }
+    bot.discard_output();
+
+    bot.wait_until(5_000);
+    assert!(matches!(
+        bot.actions()[..],
+        [DataAction::Notify(DataEvent::State(_))]
+    ));
+}
+
+#[test]
+fn round_settles_for_one_confirmation_and_reports_what_it_has_merged() {
+    let mut bot = Bot::linked();
+    let status = DataMessage::Status(bot.summary());
+    for _ in 0..2 {
+        bot.receive(BOB, status.clone()).unwrap();
+    }
+    bot.fetch(&[entry(9, 1, "a", b"")]);
+    for (ms, is_synchronised) in [(5_000, false), (8_000, false), (13_000, true)] {
+        bot.wait_until(ms);
+        assert_eq!(bot.is_synchronised(), is_synchronised);
+    }
+    let report = MergeReport {
+        rejected: 1,
+        ..MergeReport::default()
+    };
+    assert!(
+        bot.actions()
+            .contains(&DataAction::Notify(DataEvent::Merged(report)))
+    );
+}

@@ -101,3 +101,64 @@ fn each_sampled_member_or_neighbour_of_the_requester_reports_once() {
         assert_eq!(deliver(2, find(&relayed, true), &relayed), Ok(next_hop));
     }
 }
+
+#[test]
+fn bot_reports_its_root_if_it_is_sampled_or_a_neighbour_of_the_requester() {
+    for (is_in_sample, link, reports) in [(true, BOB, 1), (false, ANN, 1), (false, BOB, 0)] {
+        let mut bot = Bot::linked();
+        bot.replica.set_policy(bot.now, policy(100));
+        let mut queries = (0..100).map(|ms| query(1, ms));
+        let query = queries.find(|query| is_sampled(&query.id(), &id(0), 100) == is_in_sample);
+        bot.receive(link, DataMessage::RootQuery(query.unwrap()))
+            .unwrap();
+        assert_eq!(bot.sent(link).len(), reports);
+    }
+}
+
+#[test]
+fn superseded_query_is_answered_with_the_newer_one_until_its_requester_is_removed() {
+    let mut bot = Bot::linked();
+    let [old, new] = [1, 2].map(|ms| DataMessage::RootQuery(query(3, ms)));
+    bot.receive(ANN, new.clone()).unwrap();
+    bot.discard_output();
+    bot.receive(ANN, old.clone()).unwrap();
+    assert_eq!(bot.sent(ANN), [new]);
+
+    for members in [3, 4] {
+        bot.replica.set_policy(bot.now, policy(members));
+    }
+    bot.receive(ANN, old.clone()).unwrap();
+    assert_eq!(bot.sent(BOB), [old]);
+}
+
+#[test]
+fn new_neighbour_gets_the_query_only_while_reports_are_collected() {
+    for is_querying in [false, true] {
+        let mut bot = Bot::synchronised();
+        if is_querying {
+            bot.replica.sync(bot.now);
+        }
+        bot.replica.handle_link_up(bot.now, LinkId(3), id(3));
+        let sent = bot.sent(LinkId(3));
+        assert_eq!(sent[0], DataMessage::Quota(Quota::default()));
+        assert_eq!(
+            matches!(sent[..], [.., DataMessage::RootQuery(_)]),
+            is_querying
+        );
+    }
+}
+
+#[test]
+fn report_says_whether_its_date_precedes_settled_entries() {
+    let mut bot = Bot::linked();
+    bot.receive(ANN, push_of(&note("a"))).unwrap();
+    for (ms, is_settled) in [(1, false), (8_000, true)] {
+        bot.wait_until(ms);
+        bot.receive(ANN, DataMessage::RootQuery(query(1, ms)))
+            .unwrap();
+        assert!(matches!(
+            bot.sent(ANN)[..],
+            [DataMessage::RootReport(sent)] if sent.summary.has_newer_entries == is_settled
+        ));
+    }
+}

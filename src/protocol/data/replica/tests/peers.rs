@@ -1,59 +1,7 @@
-//! The limits on a neighbour's messages, and on the work that it can cause.
+//! The limits on the work that a neighbour can cause.
 
 use super::*;
 use crate::protocol::data::sync::RequestKind::{CompareSubtree, CompareTree, Upload};
-use crate::wire::CborWriter;
-
-#[test]
-fn messages_are_decoded_only_up_to_their_limits() {
-    #[track_caller]
-    fn assert_maximum(limit: usize, message: impl Fn(usize) -> DataMessage) {
-        let is_decoded = |size| {
-            let mut out = BytesMut::new();
-            message(size).encode(&mut out);
-            DataMessage::decode(&out.freeze()).is_ok()
-        };
-        assert_eq!([limit, limit + 1].map(is_decoded), [true, false]);
-    }
-
-    let blob = numbered_blob(0, 0);
-    assert_maximum(16_128, |len| DataMessage::SyncRequest(zeros(len)));
-    assert_maximum(16_128, |len| DataMessage::SyncResponse(zeros(len)));
-    assert_maximum(16_128, |len| {
-        DataMessage::Blobs(vec![fragment(blob, 0, len)])
-    });
-    assert_maximum(64, |count| {
-        DataMessage::Blobs(vec![fragment(blob, 0, 1); count])
-    });
-    assert_maximum(504, |count| {
-        DataMessage::BlobRequest(vec![blob.hash; count])
-    });
-    // The framing takes 7 bytes.
-    assert_maximum(16_384 - 7, |len| DataMessage::Entry {
-        signed: zeros(len),
-        value: Bytes::new(),
-    });
-}
-
-#[test]
-fn empty_response_incomplete_fragment_and_unknown_flag_are_malformed() {
-    let mut response = BytesMut::new();
-    DataMessage::SyncResponse(Bytes::new()).encode(&mut response);
-    let mut blobs = BytesMut::new();
-    CborWriter(&mut blobs)
-        .array(5)
-        .uint(48)
-        .bytes(&[0; 32])
-        .uint(0)
-        .bytes(&[]);
-    let mut flag = BytesMut::new();
-    mute(1, true).encode(&mut flag);
-    *flag.last_mut().unwrap() = 2;
-
-    for bytes in [response, blobs, flag].map(BytesMut::freeze) {
-        assert!(DataMessage::decode(&bytes).is_err(), "{bytes:?}");
-    }
-}
 
 #[test]
 fn only_unsolicited_messages_are_dropped_above_the_work_limit() {
@@ -138,12 +86,75 @@ fn uploads_stop_at_a_violation() {
     assert_eq!(peer.take_violation(), Some(DataMessageError::Malformed));
 }
 
+// ---- Sessions ----
+
 #[test]
-fn held_markers_are_released_by_origin() {
-    let mut peer = DataPeer::new(at(0));
-    let [uploaded, fetched] = [1, 2].map(|author| entry(author, 0, "a", b""));
-    peer.hold_marker(uploaded.clone(), EntryOrigin::Upload);
-    peer.hold_marker(fetched.clone(), EntryOrigin::Session);
-    assert_eq!(peer.take_markers(EntryOrigin::Upload), [uploaded]);
-    assert_eq!(peer.take_markers(EntryOrigin::Session), [fetched]);
+fn slow_storage_pauses_uploads_responses_and_blob_requests() {
+    let mut bot = Bot::linked();
+    bot.overload_storage();
+    bot.await_blobs(1);
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    assert_eq!(bot.fetch(&[note("b")]), []);
+    assert!(bot.replica.store().is_empty());
+
+    bot.complete_writes();
+    assert!(bot.has(&note("a")) && bot.replica.fetchers.has_next(ANN));
+}
+
+#[test]
+fn too_many_missing_blobs_pause_uploads_and_responses_and_drop_pushes() {
+    let mut bot = Bot::linked();
+    bot.await_blobs(8_192);
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    bot.fetch(&[note("b")]);
+    assert!(bot.replica.store().is_empty());
+    assert_eq!(
+        bot.receive(ANN, push_of(&entry(3, 0, "c", &zeros(2_000)))),
+        DROPPED
+    );
+}
+
+#[test]
+fn uploaded_entries_count_towards_the_rate_limit() {
+    let mut bot = Bot::linked();
+    bot.replica
+        .peers
+        .get_mut(&ANN)
+        .unwrap()
+        .charge_upload(at(0), 100_000);
+    for (key, is_merged) in [("a", true), ("b", false)] {
+        bot.receive(ANN, upload(&note(key))).unwrap();
+        assert_eq!(bot.has(&note(key)), is_merged);
+    }
+    assert_eq!(bot.replica.wake_at(), at(5));
+}
+
+#[test]
+fn requests_beyond_the_queues_are_dropped() {
+    let mut bot = Bot::linked();
+    let request = comparison();
+    assert_limit(128, || bot.receive(ANN, request.clone()).is_ok());
+    assert!(bot.replica.neighbours.is_being_served(at(0), ANN));
+    let request = DataMessage::BlobRequest(vec![ValueHash([0; 32]); 4_097]);
+    assert_eq!(bot.receive(ANN, request), DROPPED);
+}
+
+#[test]
+fn malformed_sync_message_is_a_violation_and_aborts_only_its_own_session() {
+    let mut bot = Bot::linked();
+    for request in [vec![0xff], vec![2, 0]] {
+        assert_eq!(
+            bot.receive(ANN, DataMessage::SyncRequest(request.into())),
+            MALFORMED
+        );
+    }
+
+    bot.replica.start_session(ANN);
+    for (link, result, session) in [(BOB, Ok(()), Some(ANN)), (ANN, MALFORMED, None)] {
+        assert_eq!(
+            bot.receive(link, DataMessage::SyncResponse(vec![0xff].into())),
+            result
+        );
+        assert_eq!(bot.session_link(), session);
+    }
 }
