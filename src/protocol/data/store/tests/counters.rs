@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::protocol::data::store::counter::{MAX_COUNTED_SHARDS, MAX_OWN_SHARDS};
+use crate::protocol::data::store::gc::STEP_ENTRIES;
 
 /// Adds `amount` to the counter `key` in the run that has the number `run`.
 fn add(store: &mut EntryStore, now: UnixMillis, run: u64, amount: i64) -> Result<(), WriteError> {
@@ -12,6 +13,13 @@ fn add(store: &mut EntryStore, now: UnixMillis, run: u64, amount: i64) -> Result
 fn counted_shards(store: &EntryStore) -> u64 {
     let path = index::key_path(KARMA, "key", None);
     store.index.visible_under(&path).count() as u64
+}
+
+/// Gives the counter `a` one shard from each of `runs` earlier runs of bot 1.
+pub(super) fn add_old_shards(store: &mut EntryStore, runs: u64, total: i64) {
+    for run in 1..=runs {
+        receive(store, 1, run, KARMA, "a", shard(100 + run, total));
+    }
 }
 
 #[test]
@@ -146,6 +154,28 @@ fn increment_that_overflows_fails_and_sum_of_received_shards_saturates() {
 }
 
 #[test]
+fn neither_the_total_nor_the_own_shard_may_overflow() {
+    for (others, own) in [(i64::MAX, 0), (-9, i64::MAX)] {
+        let mut store = store(1);
+        receive(&mut store, 2, 0, KARMA, "a", shard(7, others));
+        store.increment(T0, KARMA, "a", own).unwrap();
+        assert_eq!(
+            store.increment(T0, KARMA, "a", 1),
+            Err(WriteError::CounterOverflow)
+        );
+    }
+}
+
+#[test]
+fn sum_saturates_below_zero() {
+    let mut store = store(1);
+    for author in [2, 3] {
+        receive(&mut store, author, 0, KARMA, "a", shard(7, i64::MIN));
+    }
+    assert_eq!(store.counter(KARMA, "a"), i64::MIN);
+}
+
+#[test]
 fn only_counters_can_be_incremented_and_they_are_scanned_by_key() {
     let mut store = store(1);
     assert_eq!(
@@ -187,6 +217,41 @@ fn increments_made_with_fast_clock_count_once_after_correction() {
 }
 
 #[test]
+fn counter_with_a_future_shard_cannot_be_deleted() {
+    let mut store = store(1);
+    receive(&mut store, 2, HOUR, KARMA, "a", shard(7, 5));
+    assert_eq!(store.delete(T0, KARMA, "a"), Err(WriteError::ClockBehind));
+}
+
+#[test]
+fn increment_fails_only_if_a_future_entry_would_hide_it() {
+    for (author, value, fails) in [
+        (2, None, true),
+        (1, shard(0, 5), true),
+        (1, shard(7, 5), false),
+        (2, shard(0, 5), false),
+    ] {
+        let mut store = store(1);
+        receive(&mut store, author, HOUR, KARMA, "a", value);
+        let error = store.increment(T0, KARMA, "a", 1).err();
+        assert_eq!(error, fails.then_some(WriteError::ClockBehind));
+    }
+}
+
+#[test]
+fn counter_write_is_dated_after_only_the_entries_that_it_must_override() {
+    let mut store = store(1);
+    receive(&mut store, 2, 9 * MINUTE, KARMA, "a", shard(7, 5));
+    assert_eq!(
+        store.increment(T0, KARMA, "a", 1).unwrap().since().time(),
+        T0
+    );
+    store.delete(T0, KARMA, "a").unwrap();
+    store.increment(T0, KARMA, "a", 2).unwrap();
+    assert_eq!(store.counter(KARMA, "a"), 2);
+}
+
+#[test]
 fn base_that_uncovers_flood_of_shards_makes_only_counted_ones_visible() {
     let mut store = store(1);
     let flood = (1..=600).map(|n| signed_at(2, after(n), KARMA, "key", &shard(n, 1)));
@@ -204,6 +269,121 @@ fn base_that_uncovers_flood_of_shards_makes_only_counted_ones_visible() {
         assert_eq!(counted_shards(&store), visible);
         assert_eq!(store.counter(KARMA, "key"), total as i64);
     }
+}
+
+/// The tombstone passes the quota, because it frees the shard. But it needs a tree key of its own.
+#[test]
+fn deleting_a_counter_fails_if_the_tree_is_full_of_needed_entries() {
+    let size = signed_at(1, T0, KARMA, "0", &shard(7, 1)).size();
+    for (quota, error) in [
+        (SMALL_QUOTA, WriteError::EntryQuotaExceeded(4)),
+        (
+            Quota::new(100, 4 * size),
+            WriteError::ByteQuotaExceeded(4 * size),
+        ),
+    ] {
+        let mut store = store(1);
+        for key in 0..8 {
+            store.increment(T0, KARMA, &format!("{key}"), 1).unwrap();
+        }
+        set_quota(&mut store, quota);
+        assert_eq!(store.delete(T0, KARMA, "7"), Err(error));
+        assert_eq!(store.scan_counters(KARMA, "", None).count(), 8);
+    }
+}
+
+#[test]
+fn counter_is_folded_only_if_that_is_useful_and_safe() {
+    let past = UnixMillis(T0.0 - HOUR);
+    for (runs, total, now, is_deleted, bases) in [
+        (3, 1, T0, false, 1),
+        (2, 1, T0, false, 0),
+        (3, i64::MAX, T0, false, 0),
+        (3, 1, past, false, 0),
+        (4, 1, T0, true, 0),
+    ] {
+        let mut store = store(1);
+        add_old_shards(&mut store, runs, total);
+        store.increment(after(9), KARMA, "a", -1).unwrap();
+        if is_deleted {
+            // This hides only the first shard.
+            receive(&mut store, 2, 2, KARMA, "a", None);
+        }
+        drain(&mut store);
+        for bases in [bases, 0] {
+            assert!(!store.fold_counters(now));
+            assert_eq!(announced(&mut store).len(), bases);
+        }
+    }
+}
+
+#[test]
+fn increment_that_needs_a_new_shard_counts_against_the_quota() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_old_shards(&mut store, 4, 1);
+    assert_eq!(
+        store.increment(T0, KARMA, "a", 1),
+        Err(WriteError::EntryQuotaExceeded(4))
+    );
+}
+
+#[test]
+fn counter_is_not_folded_in_a_full_tree() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_old_shards(&mut store, 8, 1);
+    store.fold_counters(T0);
+    assert_eq!(announced(&mut store), []);
+}
+
+#[test]
+fn folded_shards_are_spare_and_not_folded_again() {
+    let mut store = store(1);
+    add_old_shards(&mut store, 2, 1);
+    for run in 3..6 {
+        receive(&mut store, 1, run, KARMA, "a", shard(100 + run, 1));
+        store.fold_counters(T0);
+        assert_eq!(store.counter(KARMA, "a"), run as i64);
+        assert_eq!(store.counted_usage().entries, 2);
+        assert_consistent(&store);
+    }
+}
+
+#[test]
+fn many_counters_are_folded_in_steps() {
+    let mut store = store(1);
+    for key in 0..=STEP_ENTRIES {
+        for run in 1..=3 {
+            receive(
+                &mut store,
+                1,
+                run,
+                KARMA,
+                &format!("{key}"),
+                shard(100 + run, 1),
+            );
+        }
+    }
+    store.set_synchronised();
+    for (ms, bases) in [(249, STEP_ENTRIES), (1, 1)] {
+        store.add_running_time(Duration::from_millis(ms));
+        store.handle_timeout(T0);
+        assert_eq!(announced(&mut store).len(), bases);
+    }
+}
+
+#[test]
+fn run_keeps_a_shard_of_its_own_up_to_the_limit_which_excludes_the_base() {
+    let mut store = store(1);
+    receive(&mut store, 1, 0, KARMA, "a", shard(0, 100));
+    add_old_shards(&mut store, MAX_OWN_SHARDS as u64 - 1, 100);
+    let first = store.increment(after(MINUTE), KARMA, "a", 1).unwrap();
+
+    receive(&mut store, 1, HOUR, KARMA, "a", shard(99, 100));
+    let second = store.increment(after(HOUR), KARMA, "a", 1).unwrap();
+    let totals = [first, second].map(|signed| signed.counter_shard().unwrap().total);
+    assert_eq!(totals, [1, 2]);
 }
 
 #[test]

@@ -118,6 +118,61 @@ fn expiry_is_reported_once_and_does_not_reveal_older_value() {
 }
 
 #[test]
+fn change_of_voters_is_reported_only_if_it_can_change_a_value() {
+    let mut store = store(1);
+    store.set_policy(T0, policy(&[1, 2]));
+    put(&mut store, T0, NOTES, "a", "x");
+    set_quota(&mut store, SMALL_QUOTA);
+    store.set_policy(T0, DataPolicy::default());
+    store.set_policy(T0, policy(&[1, 2]));
+    assert_eq!(events(&mut store), []);
+    store.set_policy(T0, everyone());
+    assert_eq!(events(&mut store), [StoreEvent::VotersChanged]);
+}
+
+#[test]
+fn overwritten_value_leaves_no_timer() {
+    let mut store = store(1);
+    for expiry in [Some(after(1)), None] {
+        store.write(T0, NOTES, "a", inline("x"), expiry).unwrap();
+        assert_eq!(store.index.next_expiry(), expiry);
+    }
+}
+
+#[test]
+fn repair_removes_and_reports_only_the_affected_value() {
+    let repairs: [fn(&mut EntryStore); 3] = [
+        |store| _ = store.discard_blobs(|_| true),
+        |store| _ = store.redate(T0),
+        |store| store.set_policy(T0, policy(&[1])),
+    ];
+    for repair in repairs {
+        let mut store = store(1);
+        put(&mut store, T0, NOTES, "kept", "x");
+        receive(
+            &mut store,
+            2,
+            DAY,
+            NOTES,
+            "a",
+            Value::from_bytes(&[0; 2_000]),
+        );
+        drain(&mut store);
+        repair(&mut store);
+        let events = Disk::default().run(&mut store);
+        assert!(matches!(&events[0], StoreEvent::Changed(change) if change.key == "a"));
+        assert_eq!(store.len(), 1);
+    }
+}
+
+#[test]
+fn marker_is_not_reported_as_a_value() {
+    let mut store = store(1);
+    merge_at(&mut store, T0, &[floor_at(2, after(1), date(0))]);
+    assert_eq!(Disk::default().run(&mut store), []);
+}
+
+#[test]
 fn increment_and_deletion_are_reported_with_new_total() {
     let mut store = store(1);
     merge_at(

@@ -1,10 +1,13 @@
 //! Tests of garbage collection with GC floors, the versions up to which an author declares its
 //! entries void (E-8 to E-10).
 
-use alloc::format;
-
+use super::counters::add_old_shards;
 use super::*;
 use crate::protocol::data::store::gc::STEP_ENTRIES;
+
+pub(super) fn has_collected(store: &EntryStore) -> bool {
+    store.index.floor(&id(1)) > EntryVersion(0)
+}
 
 #[test]
 fn gc_bounds_tombstones_and_keeps_live_values() {
@@ -55,7 +58,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
     assert_consistent(&other);
 }
 
-pub(super) fn own_entries(store: &EntryStore) -> u64 {
+fn own_entries(store: &EntryStore) -> u64 {
     store.index.total_usage(&id(1)).entries
 }
 
@@ -72,7 +75,7 @@ pub(super) fn add_tombstones(
 }
 
 /// Returns a store with a quota of 16 that has 12 old values, and 16 spare tombstones.
-pub(super) fn full_store() -> EntryStore {
+fn full_store() -> EntryStore {
     let mut store = synchronised_store(1);
     set_quota(&mut store, Quota::new(16, 1 << 20));
     for key in 0..12 {
@@ -329,6 +332,290 @@ fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
         (count_values(&other, next_year), other.root()),
         (13, author.root())
     );
+}
+
+#[test]
+fn write_into_the_reserve_collects_only_if_it_grows() {
+    let mut store = full_store();
+    set_quota(&mut store, Quota::new(15, 1 << 20));
+    for (value, collects) in [("y", false), ("longer", true)] {
+        put(&mut store, T0, TOPICS, "0", value);
+        assert_eq!(has_collected(&store), collects);
+    }
+}
+
+#[test]
+fn bot_that_may_not_know_all_its_entries_does_not_collect() {
+    let doubts: [fn(&mut EntryStore); 2] = [
+        |store| store.queue_reinstatement(ChangeCause::Repair),
+        // It only seemed to be the sole member.
+        |store| {
+            let quota = store.policy.quota;
+            store.set_policy(
+                T0,
+                DataPolicy {
+                    quota,
+                    ..policy(&[1])
+                },
+            );
+            store.set_policy(
+                T0,
+                DataPolicy {
+                    quota,
+                    ..everyone()
+                },
+            );
+        },
+    ];
+    for doubt in doubts {
+        let mut store = full_store();
+        doubt(&mut store);
+        put(&mut store, T0, TOPICS, "new", "x");
+        run_for_days(&mut store, 31, T0);
+        assert!(!has_collected(&store));
+    }
+}
+
+#[test]
+fn routine_waits_for_the_next_day_and_for_future_entries() {
+    let mut store = synchronised_store(1);
+    add_old_shards(&mut store, 3, 1);
+    put(&mut store, after(HOUR), NOTES, "a", "x");
+    drain(&mut store);
+    for (days, now, bases) in [(0, after(HOUR), 0), (1, T0, 0), (0, after(HOUR), 1)] {
+        run_for_days(&mut store, days, now);
+        assert_eq!(announced(&mut store).len(), bases);
+    }
+}
+
+#[test]
+fn routine_renews_values_only_for_enough_garbage() {
+    // A tombstone takes about 140 bytes.
+    for (kilobytes, tombstones, collects) in
+        [(0, 1, true), (1, 20, false), (8, 35, true), (10, 35, false)]
+    {
+        let mut store = synchronised_store(1);
+        for key in 0..kilobytes {
+            store
+                .write(
+                    T0,
+                    NOTES,
+                    &format!("{key}"),
+                    inline(&"x".repeat(1_000)),
+                    None,
+                )
+                .unwrap();
+        }
+        add_tombstones(&mut store, T0, 0..tombstones);
+        run_for_days(&mut store, 100, T0);
+        assert_eq!(has_collected(&store), collects, "{kilobytes} kB");
+    }
+}
+
+#[test]
+fn routine_moves_the_floor_into_the_future_only_if_it_is_there_already() {
+    for (floor, kept) in [(date(0), 1), (date(HOUR), 0)] {
+        let mut store = synchronised_store(1);
+        let versions = [date(DAY), date(0)];
+        let marker = renewed(
+            1,
+            versions,
+            None,
+            (Namespace::GC, MARKER_KEY),
+            &marker_value(floor),
+        );
+        let tombstone = renewed(1, versions, None, (NOTES, "a"), &None);
+        merge_at(&mut store, T0, &[marker, tombstone]);
+        run_for_days(&mut store, 31, T0);
+        assert_eq!(own_entries(&store), kept);
+    }
+}
+
+#[test]
+fn long_collection_pauses_between_steps_and_ends_with_the_right_to_write() {
+    let mut store = synchronised_store(1);
+    for ms in 0..=STEP_ENTRIES as u64 {
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), None);
+    }
+    // A marker that voids more than one step counts as early without being examined.
+    assert!(store.is_early_marker(T0, &floor_at(1, after(MINUTE), date(MINUTE - 1))));
+
+    store.add_running_time(Duration::from_millis(31 * DAY));
+    for _ in 0..2 {
+        store.handle_timeout(T0);
+    }
+    assert_eq!(
+        store.next_collection_step(),
+        Some(Duration::from_millis(250))
+    );
+    store.queue_reinstatement(ChangeCause::Repair);
+    assert_eq!(store.next_collection_step(), None);
+
+    let former_members = [(id(1), None)].into();
+    store.set_policy(
+        T0,
+        DataPolicy {
+            former_members,
+            ..policy(&[2])
+        },
+    );
+    disk_of(&mut store);
+    store.add_running_time(Duration::from_secs(1));
+    store.handle_timeout(T0);
+    assert_eq!(
+        (own_entries(&store), store.next_collection_step()),
+        (1, None)
+    );
+}
+
+#[test]
+fn marker_is_early_only_if_it_is_admissible_and_voids_a_needed_entry() {
+    let mut store = store(1);
+    receive(&mut store, 2, 1, TOPICS, "a", None);
+    let marker = floor_at(2, after(2), date(1));
+    assert!(!store.is_early_marker(T0, &marker));
+
+    receive(&mut store, 3, 0, TOPICS, "a", some_inline("x"));
+    assert!(store.is_early_marker(T0, &marker));
+    assert!(!store.is_early_marker(T0, &floor_at(2, after(DAY), date(1))));
+    let lookalike = signed_at(2, after(2), NOTES, MARKER_KEY, &marker_value(date(1)));
+    assert!(!store.is_early_marker(T0, &lookalike));
+}
+
+#[test]
+fn marker_needs_its_key_no_expiry_and_a_floor_below_its_version() {
+    for (key, expiry, floor) in [
+        ("other", None, 0),
+        (MARKER_KEY, Some(after(DAY)), 0),
+        (MARKER_KEY, None, 1),
+    ] {
+        let marker = signed_with_expiry(
+            2,
+            date(1),
+            expiry,
+            Namespace::GC,
+            key,
+            &marker_value(date(floor)),
+        );
+        assert_eq!(
+            store(1).merge(T0, &marker),
+            MergeOutcome::Rejected(RejectReason::InvalidMarker)
+        );
+    }
+}
+
+#[test]
+fn author_without_a_marker_has_no_floor() {
+    merge_at(
+        &mut store(1),
+        T0,
+        &[signed_at(2, UnixMillis(0), NOTES, "a", &None)],
+    );
+}
+
+#[test]
+fn step_spares_the_entries_above_the_planned_floor() {
+    let mut store = synchronised_store(1);
+    add_tombstones(&mut store, T0, 0..1);
+    for key in 0..STEP_ENTRIES {
+        receive(&mut store, 1, 9, NOTES, &format!("{key}"), some_inline("x"));
+    }
+    store.set_policy(T0, policy(&[1, 2]));
+    run_for_days(&mut store, 31, T0);
+    assert_eq!(store.index.floor(&id(1)).time(), T0);
+}
+
+#[test]
+fn overwritten_value_is_no_garbage_because_of_an_older_deletion() {
+    let mut store = synchronised_store(1);
+    receive(&mut store, 3, 0, TOPICS, "a", None);
+    put(&mut store, after(1), TOPICS, "a", "x");
+    receive(&mut store, 2, 2, TOPICS, "a", some_inline("y"));
+    run_for_days(&mut store, 100, T0);
+    assert!(!has_collected(&store));
+}
+
+/// Returns a store that has taken the first of the two steps of a routine collection.
+fn collecting() -> EntryStore {
+    let mut store = synchronised_store(1);
+    for ms in 0..=STEP_ENTRIES as u64 {
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), None);
+    }
+    store.add_running_time(Duration::from_millis(31 * DAY));
+    store.handle_timeout(after(MINUTE));
+    drain(&mut store);
+    store
+}
+
+#[test]
+fn routine_waits_for_the_collection_in_progress() {
+    let mut store = collecting();
+    for run in 1..=3 {
+        receive(&mut store, 1, MINUTE + run, KARMA, "a", shard(100 + run, 1));
+    }
+
+    for expected in [Namespace::GC, KARMA] {
+        run_for_days(&mut store, 1, after(HOUR));
+        let written = Vec::from_iter(announced(&mut store).iter().map(SignedEntry::namespace));
+        assert_eq!(written, [expected]);
+    }
+}
+
+/// E-9.1
+#[test]
+fn step_does_not_lower_the_floor_of_a_forgotten_marker() {
+    let mut store = collecting();
+    let now = after(HOUR);
+    merge_at(&mut store, now, &[floor_at(1, now, date(MINUTE))]);
+    run_for_days(&mut store, 0, now);
+    assert_eq!(store.index.floor(&id(1)), date(MINUTE));
+}
+
+/// E-10.2
+#[test]
+fn write_continues_a_collection_for_room_only_if_the_share_is_full() {
+    const QUOTA: u64 = 1_100;
+    const RESERVE: u64 = QUOTA / 4;
+    let step = STEP_ENTRIES as u64;
+    let mut store = synchronised_store(1);
+    set_quota(&mut store, Quota::new(QUOTA, 1 << 20));
+
+    // The oldest entries are needed, so the first step frees nothing.
+    for ms in 1..=2 * QUOTA - RESERVE {
+        let value = (ms <= step).then(|| inline("x"));
+        receive(&mut store, 1, ms, NOTES, &format!("{ms}"), value);
+    }
+    add_tombstones(&mut store, after(MINUTE), 0..RESERVE as usize);
+    assert_eq!(store.index.floor(&id(1)), date(step));
+
+    // The second step voids no more than was planned.
+    put(&mut store, after(MINUTE), NOTES, "beyond the share", "x");
+    assert_eq!(store.index.floor(&id(1)), date(step + RESERVE));
+}
+
+#[test]
+fn routine_collects_spare_entries_only_to_free_the_reserve() {
+    for (quota, collects) in [(16, false), (15, true)] {
+        let mut store = full_store();
+        set_quota(&mut store, Quota::new(quota, 1 << 20));
+        run_for_days(&mut store, 1, T0);
+        assert_eq!(has_collected(&store), collects);
+    }
+}
+
+#[test]
+fn each_deletion_has_its_own_retention_period() {
+    for (second_key, floor) in [("a", EntryVersion(0)), ("b", date(0))] {
+        let mut store = synchronised_store(1);
+        receive(&mut store, 1, 0, NOTES, "a", None);
+        run_for_days(&mut store, 20, T0);
+        receive(&mut store, 1, 1, NOTES, second_key, None);
+
+        for (days, floor) in [(29, floor), (1, date(1))] {
+            run_for_days(&mut store, days, after(MINUTE));
+            assert_eq!(store.index.floor(&id(1)), floor);
+        }
+    }
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Tests of the entry store, and their shared fixtures.
 
-mod checks;
 mod clocks;
 mod counters;
 mod encoding;
@@ -11,12 +10,14 @@ mod history;
 mod indices;
 mod merging;
 mod model;
+mod past;
 mod quotas;
 mod reading;
 mod restore;
 mod scenarios;
 mod vectors;
 
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -24,6 +25,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use self::gc::add_tombstones;
+use self::history::{Disk, history_usage, kilobyte, write_keys};
 use super::gc::MARKER_KEY;
 use super::*;
 use crate::crypto::{CountingCrypto, InsecureCrypto, InsecureSigner, RustCrypto};
@@ -32,11 +35,18 @@ use crate::protocol::data::{RemovalCutoff, Value};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;
+
+const HOUR: u64 = 60 * MINUTE;
+
 /// The time at which tests start: noon on an arbitrary day.
 pub(super) const T0: UnixMillis = UnixMillis(20_000 * DAY + DAY / 2);
 
 pub(super) fn after(ms: u64) -> UnixMillis {
     UnixMillis(T0.0 + ms)
+}
+
+fn date(ms: u64) -> EntryVersion {
+    EntryVersion::at(after(ms))
 }
 
 pub(super) fn community() -> CommunityId {
@@ -62,6 +72,10 @@ pub(super) const SMALL_QUOTA: Quota = Quota::new(4, 1 << 20);
 /// Returns the policy of a community of the test bots `members`, with the default quota.
 pub(super) fn policy(members: &[u8]) -> DataPolicy {
     DataPolicy::fixed(members.iter().map(|seed| id(*seed)), Quota::default())
+}
+
+fn everyone() -> DataPolicy {
+    policy(&[1, 2, 3, 4])
 }
 
 /// Returns the policy of the test bots 1 to 4 after bot 4 was removed with `cutoff`.
@@ -116,6 +130,23 @@ pub(super) fn merge_at(store: &mut EntryStore, now: UnixMillis, entries: &[Signe
             "{signed:?}: {outcome:?}"
         );
     }
+}
+
+/// Merges an entry of `author` at the time of its writing.
+#[track_caller]
+fn receive(
+    store: &mut EntryStore,
+    author: u8,
+    ms: u64,
+    namespace: Namespace,
+    key: &str,
+    value: Option<Value>,
+) {
+    merge_at(
+        store,
+        after(ms),
+        &[signed_at(author, after(ms), namespace, key, &value)],
+    );
 }
 
 /// Makes a local write that must succeed.
@@ -212,6 +243,22 @@ pub(super) fn some_inline(text: &str) -> Option<Value> {
 /// Removes and returns all pending output actions of the store under test.
 pub(super) fn drain(store: &mut EntryStore) -> Vec<StoreAction> {
     core::iter::from_fn(|| store.poll()).collect()
+}
+
+/// Drains the store, and returns the number of its writes and deletions under `prefix`.
+fn writes_to(store: &mut EntryStore, prefix: &str) -> usize {
+    let is_write = |action: &StoreAction| match action {
+        StoreAction::Persist { key, .. } => key.starts_with(prefix.as_bytes()),
+        _ => false,
+    };
+    drain(store).into_iter().filter(is_write).count()
+}
+
+/// Drains the store, and returns what it has written.
+fn disk_of(store: &mut EntryStore) -> Disk {
+    let mut disk = Disk::default();
+    disk.run(store);
+    disk
 }
 
 /// Drains the store under test, and returns its events other than ordinary change

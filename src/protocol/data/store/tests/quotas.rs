@@ -1,7 +1,9 @@
 //! Tests that the store enforces per-member quotas, both on local writes and on received
 //! entries (E-4).
 
+use super::gc::has_collected;
 use super::*;
+use crate::protocol::data::store::write::LocalWrite;
 
 /// Tests a flood of values and tombstones, each in a namespace of its own.
 #[test]
@@ -42,6 +44,34 @@ fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
         roots.push(store.root());
     }
     assert_eq!(roots[0], roots[1]);
+}
+
+#[test]
+fn full_share_admits_an_old_marker_but_no_old_entry() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    write_keys(&mut store, 8, 9, &None);
+    assert_eq!(
+        store.merge(T0, &signed_at(4, after(1), NOTES, "a", &None)),
+        MergeOutcome::Rejected(RejectReason::OverQuota)
+    );
+    merge_at(&mut store, T0, &[floor_at(4, after(1), date(0))]);
+}
+
+#[test]
+fn replaced_entry_makes_room_only_once() {
+    let mut store = store(1);
+    receive(&mut store, 2, 0, NOTES, "a", some_inline("x"));
+    let size = store.index.total_usage(&id(2)).bytes;
+    set_quota(&mut store, Quota::new(100, size));
+    receive(&mut store, 2, 9, NOTES, "b", some_inline("x"));
+    assert_eq!(
+        store.merge(
+            T0,
+            &signed_at(2, after(1), NOTES, "a", &some_inline("longer"))
+        ),
+        MergeOutcome::Rejected(RejectReason::OverQuota)
+    );
 }
 
 #[test]
@@ -197,6 +227,120 @@ fn bot_over_lowered_quota_can_overwrite_and_delete_but_not_add() {
 }
 
 #[test]
+fn there_is_no_room_for_a_write_that_would_evict_needed_entries() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    for key in 0..8 {
+        receive(&mut store, 1, 0, NOTES, &format!("{key}"), some_inline("x"));
+    }
+    for (key, fits) in [("0", true), ("8", false)] {
+        let signed = signed_at(1, T0, NOTES, key, &some_inline("x"));
+        assert_eq!(store.make_room(T0, &LocalWrite::renewal(&signed)), fits);
+    }
+}
+
+#[test]
+fn deletion_counts_for_a_value_that_arrives_later_only_before_the_first_synchronisation() {
+    for (mut store, counts) in [(store(1), true), (synchronised_store(1), false)] {
+        receive(&mut store, 1, 1, TOPICS, "a", None);
+        receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+        assert_eq!(store.counted_usage().entries, u64::from(counts));
+        assert_eq!(store.held_usage().count(), usize::from(counts));
+    }
+}
+
+/// E-10.5
+#[test]
+fn backdated_value_uses_no_quota_of_an_intact_bot_that_gets_replayed_or_forged_own_entries() {
+    let mut store = store(1);
+    let replaced = put(&mut store, after(1), TOPICS, "a", "x");
+    store.delete(after(2), TOPICS, "a").unwrap();
+    let deletion = stored_entries(&store).remove(0);
+    let forgery = forged(&signed_at(1, after(3), TOPICS, "b", &None));
+
+    assert_eq!(store.merge(T0, &replaced), MergeOutcome::Superseded);
+    assert_eq!(store.merge(T0, &deletion), MergeOutcome::Duplicate);
+    assert_eq!(store.merge(T0, &forgery), MergeOutcome::InvalidSignature);
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("backdated"));
+    assert_eq!(store.counted_usage().entries, 0);
+}
+
+/// E-10.5
+#[test]
+fn evicted_own_entry_is_no_sign_of_lost_state() {
+    let mut store = store(1);
+    let evicted = put(&mut store, T0, NOTES, "oldest", "x");
+    add_tombstones(&mut store, after(1), 0..8);
+    set_quota(&mut store, SMALL_QUOTA);
+    let refusal = MergeOutcome::Rejected(RejectReason::OverQuota);
+    assert_eq!(store.merge(after(1), &evicted), refusal);
+
+    // The collection that makes room also voids the entry.
+    put(&mut store, after(2), NOTES, "newest", "x");
+    assert_eq!(store.merge(after(2), &evicted), MergeOutcome::Superseded);
+    assert!(!store.is_restored());
+}
+
+#[test]
+fn bot_at_its_quota_can_neither_reuse_a_spare_entry_nor_hide_a_value() {
+    let mut store = store(1);
+    put(&mut store, T0, NOTES, "a", "x");
+    put(&mut store, T0, TOPICS, "a", "x");
+    receive(&mut store, 2, 1, TOPICS, "a", some_inline("y"));
+    set_quota(&mut store, Quota::new(1, 1 << 20));
+    let error = Err(WriteError::EntryQuotaExceeded(1));
+    assert_eq!(store.write(T0, TOPICS, "a", inline("z"), None), error);
+    assert_eq!(store.delete(T0, TOPICS, "a"), error);
+}
+
+#[test]
+fn member_holds_only_the_deletions_that_hide_its_live_entries() {
+    for (ms, value) in [(1, None), (9, some_inline("later"))] {
+        let mut store = store(1);
+        receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+        store
+            .write(after(2), TOPICS, "a", inline("y"), Some(after(3)))
+            .unwrap();
+        assert_eq!(store.held_usage().count(), 0);
+        store.handle_timeout(after(3));
+        assert_eq!(store.held_usage().count(), 1);
+        merge_at(
+            &mut store,
+            after(9),
+            &[signed_at(2, after(ms), TOPICS, "a", &value)],
+        );
+        assert_eq!(store.held_usage().count(), 0);
+    }
+}
+
+#[test]
+fn renewal_does_not_make_a_spare_deletion_count() {
+    let mut store = synchronised_store(1);
+    receive(&mut store, 1, 1, TOPICS, "a", None);
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("x"));
+    merge_at(
+        &mut store,
+        T0,
+        &[renewed(1, [date(2), date(1)], None, (TOPICS, "a"), &None)],
+    );
+    assert_eq!(store.counted_usage().entries, 0);
+}
+
+#[test]
+fn expired_value_that_hides_a_late_arrival_neither_counts_nor_is_garbage() {
+    let mut store = synchronised_store(1);
+    store
+        .write(after(1), TOPICS, "a", inline("x"), Some(after(2)))
+        .unwrap();
+    receive(&mut store, 2, 0, TOPICS, "a", some_inline("older"));
+    store.handle_timeout(after(2));
+    assert_eq!(store.counted_usage().entries, 0);
+
+    run_for_days(&mut store, 100, after(2));
+    assert!(!has_collected(&store));
+}
+
+#[test]
 fn failed_write_leaves_store_unchanged() {
     let mut store = store(1);
     let now = T0;
@@ -240,6 +384,27 @@ fn failed_write_leaves_store_unchanged() {
         Err(WriteError::NotAMember)
     );
     assert_eq!((store.len(), drain(&mut store)), (0, Vec::new()));
+}
+
+#[test]
+fn value_must_suit_its_representation() {
+    let blob = |length| Value::Blob {
+        length,
+        hash: ValueHash([0; 32]),
+    };
+    for (value, is_valid) in [
+        (inline(&"x".repeat(1_024)), true),
+        (inline(&"x".repeat(1_025)), false),
+        (blob(1_024), false),
+        (blob(1_025), true),
+        (blob(65_024), true),
+        (blob(65_025), false),
+    ] {
+        assert_eq!(
+            store(1).write(T0, NOTES, "a", value, None).is_ok(),
+            is_valid
+        );
+    }
 }
 
 #[test]

@@ -271,6 +271,29 @@ fn scan_visits_no_deleted_or_expired_keys() {
 }
 
 #[test]
+fn reads_skip_expired_values_before_the_timer_has_run() {
+    let mut store = store(1);
+    store
+        .write(T0, NOTES, "a", inline("x"), Some(after(1)))
+        .unwrap();
+    for (now, count) in [(T0, 1), (after(1), 0)] {
+        assert_eq!(store.effective_entries(now, NOTES, "", None).count(), count);
+        assert_eq!(store.endorsements(now, NOTES, "a").count(), count);
+    }
+}
+
+#[test]
+fn reads_skip_reserved_namespaces_and_those_of_another_kind() {
+    let mut store = store(1);
+    put(&mut store, T0, TOPICS, "a", "x");
+    put(&mut store, T0, Namespace::MAIL, "a", "x");
+    assert_eq!(Vec::from_iter(store.namespaces()), [TOPICS]);
+    assert_eq!(store.endorsements(T0, TOPICS, "a").count(), 0);
+    assert_eq!(store.scan_counters(TOPICS, "", None).count(), 0);
+    assert_eq!(store.get(T0, Namespace::MAIL, None, "a"), None);
+}
+
+#[test]
 fn key_provenance_lists_only_current_writes() {
     let mut store = store(1);
     let (old, new) = (
@@ -333,6 +356,30 @@ fn merkle_root_as_of_version_older_than_undo_log_is_unavailable() {
     }
     assert_eq!(store.root_at(EntryVersion::at(UnixMillis(T0.0 - 1))), None);
     assert!(store.root_at(EntryVersion::at(T0)).is_some());
+}
+
+#[test]
+fn earlier_roots_are_unknown_after_a_policy_has_moved_entries() {
+    let mut store = store(1);
+    receive(&mut store, 4, 9, NOTES, "a", None);
+    for (ms, policy, newest) in [(1, policy(&[1, 2]), 1), (20, everyone(), 20)] {
+        receive(&mut store, 2, ms, NOTES, "a", None);
+        store.set_policy(T0, policy);
+        assert_eq!(store.newest(), date(newest));
+        assert_eq!(store.root_at(date(ms - 1)), None);
+        assert_eq!(store.root_at(date(newest)), Some(store.root()));
+    }
+}
+
+#[test]
+fn late_change_does_not_make_a_full_undo_log_reach_further_back() {
+    let mut log = UndoLog::default();
+    let overflowing = (10..).take(undo_log::MAX_LOGGED_CHANGES + 1);
+    for ms in overflowing.chain([0]) {
+        log.append(date(ms), TreeKey([0; 32]), None);
+    }
+    assert!(log.undo(date(9)).is_none());
+    assert!(log.undo(date(10)).is_some());
 }
 
 #[test]
