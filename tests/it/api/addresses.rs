@@ -1,12 +1,11 @@
-//! Members with several addresses, with different transports, and with addresses that change (N-9).
+//! Which addresses of other members a bot stores and dials, if they have several, with different
+//! transports, or ones that change (N-9).
 
-use std::time::Duration;
+use interbot::LinkPath;
+use interbot::api::LinkState;
+use interbot::internal::storage::{decode_item, encode_item};
 
-use interbot::api::{self, ErrorKind, Event, LinkState};
-use interbot::sim::AddressRoute;
-use interbot::{Input, LinkPath, Start};
-
-use super::harness::*;
+use super::*;
 
 /// Starts `bot` in a fixed community of `members`, with its own `addresses` and those of Ann.
 fn start(hosts: &mut Hosts, bot: usize, members: usize, addresses: &[&str], of_ann: &[&str]) {
@@ -314,4 +313,241 @@ fn dial_to_an_unknown_address_times_out_unless_the_address_becomes_reachable() {
     hosts.run(2 * SECOND);
     assert_eq!(hosts.dials(BOB).len(), 2);
     assert_eq!(open_links(&mut hosts, BOB).len(), 1);
+}
+
+#[test]
+fn addresses_in_a_head_with_a_lower_version_count_if_it_comes_from_its_author() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+
+    // Raise the stored incarnation, which follows Bob's id, as if he had lost his storage since.
+    let is_address = |item: &&StorageItem| item.key.starts_with(b"addresses/");
+    let StorageItem { key, value } = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(is_address)
+        .unwrap()
+        .clone();
+    let mut body = decode_item(&id(ANN), &key, &value).unwrap().to_vec();
+    body[32..40].fill(0x7f);
+    let value = encode_item(&id(ANN), &key, &body);
+    hosts
+        .net
+        .overwrite_item(at(ANN), StorageItem { key, value });
+    hosts.start(ANN, Start::Resume);
+    hosts.ok(ANN, api::Ready::new());
+
+    advertise(&mut hosts, BOB, &["moved"]);
+    hosts.crash(BOB);
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.dials(ANN).pop(), Some(("moved".into(), true)));
+}
+
+#[test]
+fn new_addresses_of_a_member_end_its_backoff() {
+    // Bob and Cat hear of each other through Ann. Nobody listens at "eve".
+    let mut hosts = Hosts::fixed(3);
+    advertise(&mut hosts, BOB, &[]);
+    advertise(&mut hosts, CAT, &["eve"]);
+    hosts.ok(BOB, api::Disconnect::new("cat"));
+    hosts.run(60 * SECOND);
+    let dials = hosts.dials(BOB).len();
+    let has_failed_again = (0..30).any(|_| {
+        hosts.run(SECOND);
+        hosts.dials(BOB).len() > dials
+    });
+    assert!(has_failed_again);
+
+    advertise(&mut hosts, CAT, &["cat"]);
+    assert!(hosts.ok(BOB, api::GetMember::new("cat")).is_linked);
+}
+
+#[test]
+fn address_of_the_source_of_a_checkpoint_is_used_for_nobody_else() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, admission(BOB));
+    let source = format!("{}@cat", id(CAT));
+    hosts.send(
+        ANN,
+        api::FetchCheckpoint::new(unknown_checkpoint(9)).with_source(source),
+    );
+    hosts.error(ANN, api::Connect::new(id(BOB).to_string(), "bob"));
+    assert!(hosts.net.dials(at(ANN)).iter().all(|dial| dial.len() == 1));
+}
+
+#[test]
+fn former_member_dials_nobody_and_reports_no_presence() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    let feed = hosts.subscribe(BOB, api::Events::new());
+    hosts.ok(BOB, api::Leave::new());
+    let dials = hosts.dials(BOB);
+    hosts.run(60 * SECOND);
+    assert_eq!(hosts.dials(BOB), dials);
+    assert_eq!(hosts.event_names(BOB, feed, "presence").len(), 0);
+}
+
+#[test]
+fn oldest_of_257_given_addresses_is_forgotten_unless_it_is_pinned() {
+    for (others, is_kept) in [(254, true), (255, false)] {
+        let mut hosts = Hosts::isolated(3);
+        hosts.error(ANN, api::Connect::new("bob", "bob"));
+        let stranger = id(4);
+        open_with(&mut hosts, |options| {
+            options.peers = vec![(id(CAT), "cat".into())];
+            // Each address is given twice, and counts once.
+            options
+                .peers
+                .extend((0..2 * others).map(|n| (stranger, (n / 2).to_string())));
+        });
+        hosts.run(5 * SECOND);
+        let is_dialled = |address: &str| hosts.dials(ANN).contains(&(address.into(), false));
+        assert_eq!(["bob", "cat"].map(is_dialled), [true, is_kept]);
+    }
+}
+
+#[test]
+fn connect_replaces_the_given_addresses_of_the_member() {
+    let mut hosts = Hosts::isolated(2);
+    for address in ["cat", "bob"] {
+        hosts.error(ANN, api::Connect::new("bob", address));
+    }
+    hosts.start(ANN, Start::Resume);
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.net.dials(at(ANN))[0].len(), 1);
+}
+
+#[test]
+fn connect_is_ended_only_by_news_of_its_own_member() {
+    let mut hosts = Hosts::isolated(3);
+    let connect = hosts.send(ANN, api::Connect::new("bob", "nowhere"));
+    hosts.start(CAT, fixed(3));
+    hosts.ok(ANN, api::Connect::new("cat", "cat"));
+    hosts.ok(ANN, api::Disconnect::new("cat"));
+    assert_eq!(hosts.response(ANN, connect), None);
+    hosts.ok(ANN, api::Disconnect::new("bob"));
+    assert_eq!(hosts.failure(ANN, connect), Some(Cancelled));
+}
+
+#[test]
+fn connect_does_not_wait_for_the_backoff() {
+    let mut hosts = Hosts::isolated(2);
+    for _ in 0..3 {
+        assert_eq!(
+            hosts.time_to_answer(ANN, api::Connect::new("bob", "bob")),
+            Duration::ZERO
+        );
+    }
+}
+
+#[test]
+fn repeated_failures_are_reported_only_while_the_member_is_pinned() {
+    let mut hosts = Hosts::isolated(2);
+    let failures_after_restart = |hosts: &mut Hosts| {
+        hosts.start(ANN, Start::Resume);
+        let feed = hosts.subscribe(ANN, api::Events::new());
+        hosts.run(20 * SECOND);
+        hosts.event_names(ANN, feed, "link_down").len()
+    };
+    hosts.error(ANN, api::Connect::new("bob", "bob"));
+    assert!(failures_after_restart(&mut hosts) > 1);
+    hosts.ok(ANN, api::Disconnect::new("bob"));
+    assert!(failures_after_restart(&mut hosts) <= 1);
+}
+
+#[test]
+fn addresses_that_have_all_failed_a_handshake_are_tried_in_turn_again() {
+    let mut hosts = Hosts::default();
+    let addresses = ["a", "b"];
+    for address in addresses {
+        hosts.net.set_route(address, AddressRoute::Silent);
+    }
+    open_with(&mut hosts, |it| {
+        it.peers = addresses.map(|one| (id(BOB), one.into())).into()
+    });
+    hosts.run(60 * SECOND);
+    let counts: Vec<_> = hosts.net.dials(at(ANN)).iter().map(Vec::len).collect();
+    assert_eq!(counts[..4], [2, 1, 2, 1]);
+}
+
+#[test]
+fn signed_addresses_are_stored_until_their_member_is_removed() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 1);
+    hosts.ok(ANN, api::SetMembers::new(Vec::new()));
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 0);
+}
+
+#[test]
+fn members_at_one_address_are_dialled_and_pinned_separately() {
+    let mut hosts = Hosts::default();
+    open_with(&mut hosts, |it| {
+        it.peers = [BOB, CAT].map(|bot| (id(bot), "bob".into())).into()
+    });
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.event_names(ANN, feed, "link_down").len(), 2);
+
+    hosts.error(ANN, api::Connect::new("bob", "bob"));
+    hosts.start(ANN, Start::Resume);
+    hosts.run(5 * SECOND);
+    let feed = hosts.subscribe(ANN, api::Events::new());
+    hosts.run(40 * SECOND);
+    let is_about_bob =
+        |event: &Event| matches!(event, Event::LinkDown { peer, .. } if peer.name == "bob");
+    let events = hosts.events(ANN, feed);
+    assert!(!events.is_empty() && events.iter().all(is_about_bob));
+}
+
+#[test]
+fn former_member_keeps_the_addresses_and_waits_for_no_admission() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.run(3 * SECOND);
+    hosts.ok(BOB, api::Leave::new());
+    assert_eq!(hosts.count_stored(BOB, "addresses/"), 1);
+    assert_eq!(
+        hosts.time_to_answer(BOB, put("tea", Json::NULL)),
+        Duration::ZERO
+    );
+    assert_eq!(hosts.error(BOB, api::Ready::new()).kind, NotAMember);
+}
+
+#[test]
+fn address_without_a_transport_is_left_out_of_later_dials() {
+    let mut hosts = Hosts::default();
+    hosts.net.set_transports(at(ANN), &["tcp"]);
+    open_with(&mut hosts, |it| {
+        it.peers = vec![(id(BOB), "ws://bob".into())]
+    });
+    hosts.run(5 * SECOND);
+    hosts.start(BOB, fixed(3));
+    hosts.ok(BOB, api::SetAddresses::new(vec!["tcp://bob".into()]));
+    hosts.ok(BOB, api::Connect::new("ann", "ann"));
+    hosts.run(5 * SECOND);
+    hosts.crash(BOB);
+    hosts.run(5 * SECOND);
+    assert_eq!(
+        hosts.dials(ANN),
+        [("ws://bob".into(), false), ("tcp://bob".into(), true)]
+    );
+}
+
+#[test]
+fn unchanged_addresses_are_not_written_again() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.run(3 * SECOND);
+    hosts.net.erase_items(at(ANN), b"addresses/");
+    register(&mut hosts, BOB, Allow::Members);
+    hosts.run(3 * SECOND);
+    assert_eq!(hosts.count_stored(ANN, "addresses/"), 0);
+}
+
+#[test]
+fn address_of_the_inviter_is_stored_as_trusted_and_dialled_once() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.run(3 * SECOND);
+    hosts.crash(ANN);
+    hosts.start(BOB, Start::Resume);
+    hosts.run(5 * SECOND);
+    assert!(matches!(&hosts.net.dials(at(BOB))[0][..], [only] if !only.is_untrusted));
 }

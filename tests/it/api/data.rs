@@ -1,9 +1,8 @@
 //! Reads and writes of the shared data.
 
-use interbot::api::{self, ErrorKind, Event, Json, MergeKind, WarningKind, WriteMode};
-use interbot::{Start, StorageItem};
+use interbot::api::WriteMode;
 
-use super::harness::*;
+use super::*;
 
 fn batch(entries: impl IntoIterator<Item = (String, Json)>) -> api::PutBatch {
     let entries = entries
@@ -48,6 +47,29 @@ fn write_is_answered_only_when_durable() {
     hosts.start(ANN, Start::Resume);
     let values = ["tea", "milk", "coffee"].map(|key| hosts.value(ANN, key));
     assert_eq!(values, [Some(json("hot")), None, Some(blob('c'))]);
+}
+
+#[test]
+fn change_of_data_or_settings_is_answered_only_when_durable() {
+    let mut hosts = Hosts::fixed(2);
+    let send = api::SendMessage::new("ann", Json::NULL);
+    let message = hosts.ok(ANN, send.clone());
+    let requests = requests![
+        api::PurgeHistory::new("bob"),
+        api::PutBatch::new("facts", vec![api::BatchEntry::new("tea", Json::NULL)]),
+        api::Delete::new("facts", "tea"),
+        api::Increment::new("facts", "tea", 1),
+        api::Append::new("facts", Json::NULL),
+        api::RemoveRecord::new("facts", "earlier"),
+        send,
+        api::Acknowledge::new(message),
+        api::Resume::new(),
+        api::Connect::new("bob", "bob"),
+        api::Disconnect::new("bob"),
+        api::Connect::new("bob", "bob"),
+        api::SetMembers::new(vec![named(BOB)]),
+    ];
+    assert_each_waits_for_storage(&mut hosts, &requests);
 }
 
 #[test]
@@ -223,4 +245,186 @@ fn corrupted_blob_without_copy_fails_one_read() {
     corrupt_blobs(&mut hosts, ANN);
     assert_eq!(hosts.error(ANN, get("tea")).kind, ErrorKind::Unavailable);
     assert_eq!(hosts.value(ANN, "tea"), None);
+}
+
+#[test]
+fn dry_run_rejects_what_cannot_be_written_and_skips_what_has_expired() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, api::Increment::new("facts", "tea", -1));
+    let entry = |value| api::BatchEntry::new("tea", value);
+    let mut try_write = |kind, entry| {
+        let batch = api::PutBatch::new("facts", vec![entry]).with_mode(api::WriteMode::Overwrite);
+        let report = hosts.ok(ANN, batch.with_kind(kind).with_dry_run(true));
+        (
+            report.written,
+            report.rejected.first().map(|it| it.error.kind),
+        )
+    };
+
+    let map = MergeKind::LastWriterWins;
+    assert_eq!(try_write(map, entry(value_of_len(65_024))), (1, None));
+    assert_eq!(
+        try_write(map, entry(value_of_len(65_025))),
+        (0, Some(TooLarge))
+    );
+    assert_eq!(
+        try_write(map, entry(Json::NULL).with_expires_at(Network::START_TIME)),
+        (0, None)
+    );
+    for invalid in [
+        entry(value_of_len(1)).with_expires_at(UnixMillis(u64::MAX)),
+        entry(json("one")),
+        entry(Json::from_raw(i64::MAX.to_string())),
+    ] {
+        assert_eq!(
+            try_write(MergeKind::Counter, invalid),
+            (0, Some(InvalidArgument))
+        );
+    }
+}
+
+#[test]
+fn scan_of_the_past_returns_an_overwritten_value() {
+    let mut hosts = Hosts::fixed(1);
+    for letter in ['a', 'b'] {
+        hosts.ok(ANN, put("tea", blob(letter)));
+        hosts.run(SECOND);
+    }
+    let between = UnixMillis(Network::START_TIME.0 + 500);
+    let page = hosts.ok(ANN, api::ScanPast::new("facts", between));
+    assert_eq!(page.items[0].entry.value, blob('a'));
+}
+
+#[test]
+fn interleaved_scans_of_logs_return_only_their_own_records() {
+    let mut hosts = Hosts::fixed(1);
+    let mut scans = [("a", "x"), ("a", "y"), ("b", "x")].map(|(name, scope)| {
+        let append = api::Append::new(name, Json::NULL).with_scope(scope);
+        let ids = [(); 4].map(|()| hosts.ok(ANN, append.clone()));
+        (
+            api::ScanRecords::new(name).with_scope(scope).with_limit(1),
+            ids,
+        )
+    });
+    for index in 0..4 {
+        for (scan, ids) in &mut scans {
+            let page = hosts.ok(ANN, scan.clone());
+            assert_eq!(page.items[0].id, ids[index]);
+            assert_eq!(page.next.is_some(), index < 3);
+            scan.cursor = page.next;
+        }
+    }
+}
+
+#[test]
+fn key_without_an_id_is_no_record() {
+    let mut hosts = Hosts::fixed(1);
+    for key in ["x/", "x/y/z", "x/id"] {
+        hosts.ok(ANN, put(key, Json::NULL));
+    }
+    assert_eq!(
+        hosts.ok(ANN, api::CountRecords::new("facts").with_scope("x")),
+        1
+    );
+}
+
+#[test]
+fn quota_warning_starts_at_80_percent_and_names_who_holds_up_deletions() {
+    let mut hosts = Hosts::fixed(2);
+    for bot in [ANN, BOB] {
+        let mut options = options(bot, fixed(2));
+        options.quota.max_entries = 5;
+        hosts.open(bot, options).unwrap();
+    }
+    hosts.ok(BOB, api::Ready::new());
+    let warning = |hosts: &mut Hosts| hosts.status(ANN).quota.warning.unwrap_or_default();
+    for key in ["a", "b"] {
+        hosts.ok(BOB, put(key, Json::NULL));
+        hosts.run(SECOND);
+        hosts.ok(ANN, api::Delete::new("facts", key));
+    }
+    hosts.ok(ANN, put("c", Json::NULL));
+    assert_eq!(warning(&mut hosts), "");
+
+    hosts.ok(ANN, put("d", Json::NULL));
+    assert!(warning(&mut hosts).contains("2 values and 2 deletions"));
+    assert!(warning(&mut hosts).contains("bob does that after"));
+    hosts.crash(BOB);
+    assert!(warning(&mut hosts).contains("bob is offline"));
+    let former = vec![api::FormerBot::new(id(BOB))];
+    hosts.ok(
+        ANN,
+        api::SetMembers::new(Vec::new()).with_former_members(former),
+    );
+    assert!(warning(&mut hosts).contains("has left"));
+
+    hosts.ok(ANN, put("e", Json::NULL));
+    let hint = hosts.error(ANN, put("f", Json::NULL)).hint.unwrap();
+    assert!(hint.starts_with("delete values") && hint.ends_with("on all members"));
+}
+
+#[test]
+fn received_values_are_written_as_soon_as_they_amount_to_a_mebibyte() {
+    let mut hosts = Hosts::fixed(2);
+    for index in 0..19 {
+        hosts.ok(BOB, put(&index.to_string(), value_of_len(64_000 + index)));
+    }
+    hosts.run(SECOND);
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 17);
+}
+
+#[test]
+fn full_quota_suggests_a_proposal_in_a_community_with_voting() {
+    let mut hosts = Hosts::default();
+    let mut rules = api::Rules::default();
+    rules.max_entries = 60;
+    let description = String::new();
+    hosts.start(ANN, Start::Create { rules, description });
+    let error = (0..=60).find_map(|key| hosts.call(ANN, put(&key.to_string(), Json::NULL)).err());
+    assert!(
+        error
+            .unwrap()
+            .hint
+            .unwrap()
+            .ends_with("propose a higher quota")
+    );
+}
+
+#[test]
+fn member_that_holds_up_the_most_deletions_is_listed_first() {
+    for [less, more] in [[BOB, CAT], [CAT, BOB]] {
+        let mut hosts = Hosts::fixed(3);
+        for (bot, key) in [(less, "a"), (more, "b"), (more, "c")] {
+            hosts.ok(bot, put(key, Json::NULL));
+            hosts.run(SECOND);
+            hosts.ok(ANN, api::Delete::new("facts", key));
+        }
+        assert_eq!(hosts.status(ANN).quota.deletions[0].member, named(more));
+    }
+}
+
+#[test]
+fn renewal_is_no_revision() {
+    // A fast clock leaves Ann's entry with a version in the future, even after its correction.
+    let mut hosts = Hosts::fixed(2);
+    hosts.net.set_clock_offset(at(ANN), 3_600_000);
+    hosts.ok(ANN, put("tea", json("old")));
+    hosts.net.set_clock_offset(at(ANN), 0);
+    hosts.run(120 * SECOND);
+    assert_eq!(hosts.value(BOB, "tea"), Some(json("old")));
+
+    hosts.net.partition(&[&[at(ANN)], &[at(BOB)]]);
+    hosts.crash(ANN);
+    hosts.net.erase_items(at(ANN), b"");
+    hosts.start(ANN, fixed(2));
+    hosts.ok(ANN, put("tea", json("new")));
+
+    // The forgotten entry returns and pushes the new write into the history, so Ann renews that.
+    hosts.net.heal();
+    hosts.run(120 * SECOND);
+    let history = hosts.ok(ANN, api::History::new("facts", "tea"));
+    let values = history
+        .into_iter()
+        .map(|revision| revision.entry.unwrap().value);
+    assert_eq!(Vec::from_iter(values), [json("new"), json("old")]);
 }

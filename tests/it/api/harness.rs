@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use interbot::api::{self, Error, ErrorKind, Event, Json, Method, NamedBot, RequestId, Response};
+use interbot::api::{
+    self, Error, ErrorKind, Event, InvitedRole, Json, Method, NamedBot, RequestId, Response,
+    WarningKind,
+};
 use interbot::crypto::RustCrypto;
 use interbot::sim::{AddressRoute, BotRef, Network};
 use interbot::{BotId, DialAddress, Identity, Options, Start, StorageItem};
@@ -261,5 +264,116 @@ impl Hosts {
             let value = value.slice(1..);
             self.net.overwrite_item(at(bot), StorageItem { key, value });
         }
+    }
+
+    /// Starts only Ann, of a fixed list of `members` bots. She knows no addresses.
+    pub(super) fn isolated(members: usize) -> Self {
+        let mut hosts = Self::default();
+        hosts.start(ANN, fixed(members));
+        hosts.run(Duration::ZERO);
+        hosts
+    }
+
+    /// Starts a community in which Ann is the founder, and Bob has `role`.
+    pub(super) fn with_bob_as(role: InvitedRole) -> Self {
+        let mut hosts = Self::founder();
+        let invitation = hosts.ok(ANN, api::Invite::new().with_role(role));
+        hosts.start(BOB, join(&invitation));
+        hosts.ok(BOB, api::Ready::new());
+        hosts
+    }
+
+    /// Starts Bob with an invitation of Ann, who has crashed since.
+    pub(super) fn with_applicant() -> Self {
+        let mut hosts = Self::founder();
+        let invitation = hosts.ok(ANN, api::Invite::new());
+        hosts.crash(ANN);
+        hosts.start(BOB, join(&invitation));
+        hosts
+    }
+
+    #[track_caller]
+    pub(super) fn assert_all_fail(
+        &mut self,
+        bot: usize,
+        kind: ErrorKind,
+        requests: &[api::Request],
+    ) {
+        for request in requests {
+            let id = self.send(bot, request.clone());
+            assert_eq!(self.failure(bot, id), Some(kind), "{request:?}");
+        }
+    }
+
+    /// Returns how long `bot` takes to answer `request`, successfully or not.
+    pub(super) fn time_to_answer(
+        &mut self,
+        bot: usize,
+        request: impl Into<api::Request>,
+    ) -> Duration {
+        let started = self.net.now();
+        let id = self.send(bot, request);
+        self.failure(bot, id);
+        self.net.now().since(started)
+    }
+
+    pub(super) fn status(&mut self, bot: usize) -> api::Status {
+        self.ok(bot, api::GetStatus::new())
+    }
+
+    /// Returns the kinds of the warnings that nobody has read.
+    pub(super) fn warnings(&mut self, bot: usize) -> Vec<WarningKind> {
+        let feed = self.subscribe(bot, api::Events::new());
+        self.ok(bot, api::Cancel::new(feed));
+        let kinds = self
+            .events(bot, feed)
+            .into_iter()
+            .filter_map(|event| match event {
+                Event::Warning(warning) => Some(warning.kind),
+                _ => None,
+            });
+        kinds.collect()
+    }
+
+    /// Returns the names of the new events of `subscription` that start with `prefix`.
+    pub(super) fn event_names(
+        &mut self,
+        bot: usize,
+        subscription: RequestId,
+        prefix: &str,
+    ) -> Vec<&'static str> {
+        let events = self.events(bot, subscription);
+        events
+            .iter()
+            .map(Event::name)
+            .filter(|name| name.starts_with(prefix))
+            .collect()
+    }
+
+    /// Returns the storage item with Ann's settings.
+    pub(super) fn stored_settings(&self) -> StorageItem {
+        let mut items = self.net.stored_items(at(ANN));
+        items
+            .find(|item| item.key == "node/settings")
+            .expect("Ann has started")
+            .clone()
+    }
+
+    /// Restarts Ann as if her storage had been restored from a backup.
+    pub(super) fn restore(&mut self) {
+        self.run(Duration::ZERO);
+        self.crash(ANN);
+        for mark in StorageItem::restore_marks(&id(ANN)) {
+            self.net.overwrite_item(at(ANN), mark);
+        }
+        self.start(ANN, Start::Resume);
+    }
+
+    pub(super) fn count_stored(&mut self, bot: usize, prefix: &str) -> usize {
+        self.run(Duration::ZERO);
+        let items = self.net.stored_items(at(bot));
+        items
+            .filter(|item| item.key.starts_with(prefix.as_bytes()))
+            .count()
     }
 }

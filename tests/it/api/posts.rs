@@ -1,9 +1,6 @@
 //! Publishing and subscribing to posts.
 
-use interbot::Start;
-use interbot::api::{self, ErrorKind, Event, Json};
-
-use super::harness::*;
+use super::*;
 
 pub(super) fn publish(topic: &str, body: Json) -> api::Publish {
     api::Publish::new(topic, body)
@@ -211,4 +208,102 @@ fn gap_is_kept_for_a_subscription_just_after_the_start() {
         hosts.events(BOB, subscription),
         [Event::PostGap { from, count }]
     );
+}
+
+#[test]
+fn new_post_does_not_overtake_an_early_one_that_waits_for_storage() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.subscribe(BOB, api::Subscribe::new("second"));
+    hosts.ok(ANN, publish("first", json("first")));
+    hosts.run(SECOND);
+    hosts.net.set_disk_latency(SECOND);
+    hosts.ok(ANN, publish("second", json("second")));
+    hosts.run(SECOND / 2);
+
+    hosts.send(BOB, put("tea", Json::NULL));
+    let all = hosts.subscribe(BOB, api::Subscribe::new("*"));
+    hosts.run(5 * SECOND);
+    assert_eq!(
+        bodies(hosts.events(BOB, all)),
+        ["first", "second"].map(json)
+    );
+}
+
+#[test]
+fn stop_stores_the_cursor_of_a_post_that_had_no_subscriber() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, publish("news", Json::NULL));
+    hosts.run(SECOND);
+    hosts.ok(BOB, api::Stop::new());
+    hosts.start(BOB, Start::Resume);
+    let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
+    hosts.run(10 * SECOND);
+    assert_eq!(hosts.events(BOB, subscription), []);
+}
+
+#[test]
+fn cancelled_subscription_takes_its_early_posts_and_their_gap_along() {
+    let mut hosts = Hosts::fixed(2);
+    for (count, first_event) in [(70, "post_gap"), (1, "post")] {
+        for _ in 0..count {
+            hosts.ok(ANN, publish("news", value_of_len(60_000)));
+        }
+        hosts.run(SECOND);
+        let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
+        let events = hosts.event_names(BOB, subscription, "");
+        assert_eq!((events.len(), events[0]), (count, first_event));
+        hosts.ok(BOB, api::Cancel::new(subscription));
+    }
+}
+
+#[test]
+fn head_reports_the_last_post_of_the_previous_run() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, publish("news", Json::NULL));
+    hosts.ok(ANN, api::Stop::new());
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(hosts.net.node(at(ANN)).heads().state().last_post, 1);
+}
+
+#[test]
+fn missed_post_is_reported_unless_its_author_has_become_a_reader() {
+    for (is_demoted, gaps) in [(false, 1), (true, 0)] {
+        let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+        let news = hosts.subscribe(ANN, api::Subscribe::new("news"));
+        hosts.ok(BOB, publish("news", json("received")));
+        hosts.run(SECOND);
+        hosts.net.partition(&[&[at(ANN)], &[at(BOB)]]);
+        hosts.ok(BOB, publish("news", json("missed")));
+        hosts.run(400 * SECOND);
+
+        if is_demoted {
+            let demotion = ProposedChange::set_role("bob", MemberRole::Reader, None);
+            hosts.ok(ANN, api::Propose::new(demotion));
+        }
+        hosts.net.heal();
+        hosts.run(400 * SECOND);
+        let events = hosts.event_names(ANN, news, "");
+        assert_eq!(events[1..], ["post_gap"][..gaps]);
+    }
+}
+
+#[test]
+fn bot_that_does_not_become_ready_keeps_early_posts_for_three_minutes() {
+    let mut hosts = Hosts::isolated(2);
+    for namespace in ["a", "b", "c"] {
+        let entries =
+            (0..500).map(|key| api::BatchEntry::new(key.to_string(), value_of_len(1_000)));
+        let report = hosts.ok(ANN, api::PutBatch::new(namespace, entries.collect()));
+        assert_eq!(report.rejected, []);
+    }
+    link_bob(&mut hosts, 8_000);
+    hosts.ok(ANN, publish("news", Json::NULL));
+    let ready = hosts.send(BOB, api::Ready::new());
+
+    for (wait, count) in [(179, 1), (2, 0)] {
+        hosts.run(wait * SECOND);
+        assert!(hosts.response(BOB, ready).is_none());
+        let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
+        assert_eq!(hosts.events(BOB, subscription).len(), count);
+    }
 }

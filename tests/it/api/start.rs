@@ -1,9 +1,8 @@
 //! How a node decides to start, what it remembers, and what waits for its admission.
 
-use interbot::api::{self, ErrorKind, Event, JoinPhase, WarningKind};
-use interbot::{Input, Start};
+use interbot::api::JoinPhase;
 
-use super::harness::*;
+use super::*;
 
 const SETTINGS_KEY: &[u8] = b"node/settings";
 
@@ -131,6 +130,176 @@ fn state_of_newer_version_is_refused() {
 }
 
 #[test]
+fn invalid_option_prevents_the_start() {
+    let changes: [fn(&mut Options); 5] = [
+        |options| options.name = "n".repeat(33),
+        |options| options.name = "a\nb".into(),
+        |options| options.addresses = vec!["a b".into()],
+        |options| options.peers = vec![(id(BOB), "a b".into())],
+        |options| options.former_members = vec![api::FormerBot::new(id(BOB))],
+    ];
+    let mut hosts = Hosts::default();
+    assert_eq!(
+        changes.map(|change| open_with(&mut hosts, change)),
+        [Some(InvalidArgument); 5]
+    );
+    assert_eq!(
+        open_with(&mut hosts, |it| it.software = "s".repeat(256)),
+        Some(TooLarge)
+    );
+    assert_eq!(open_with(&mut hosts, |it| it.name = "n".repeat(32)), None);
+}
+
+#[test]
+fn each_limit_has_a_minimum() {
+    let mut hosts = Hosts::default();
+    let mut check = |minimum: u32, set: fn(&mut Options, u32)| {
+        let failures = [minimum - 1, minimum].map(|n| open_with(&mut hosts, |it| set(it, n)));
+        assert_eq!(failures, [Some(InvalidArgument), None]);
+    };
+    check(1, |it, n| it.limits.max_pending_handshakes = n as usize);
+    check(1, |it, n| it.limits.handshake_rate.burst = n);
+    check(1, |it, n| it.limits.link_message_rate.per_second = n);
+    check(100, |it, n| it.limits.link_message_rate.burst = n);
+    check(2, |it, n| it.limits.max_author_posts = n as usize);
+    check(1, |it, n| it.limits.max_queued_outputs = n as usize);
+    check(1, |it, n| it.command_limits.call_rate.burst = n);
+    check(1, |it, n| it.command_limits.broadcast_rate.burst = n);
+    check(1, |it, n| {
+        it.command_limits.max_running_per_caller = n as usize
+    });
+    check(1, |it, n| it.command_limits.max_running = n as usize);
+}
+
+#[test]
+fn invalid_member_list_is_refused() {
+    let former = |bot| vec![api::FormerBot::new(id(bot))];
+    let misnamed = api::NamedBot {
+        name: "\n".into(),
+        ..named(BOB)
+    };
+    let in_seconds = api::FormerBot::new(id(BOB)).with_cutoff_at(UnixMillis(1_700_000_000));
+    let requests = requests![
+        api::SetMembers::new(Vec::new()).with_former_members(vec![in_seconds]),
+        api::SetMembers::new(Vec::new()).with_former_members(former(ANN)),
+        api::SetMembers::new(vec![named(BOB)]).with_former_members(former(BOB)),
+        api::SetMembers::new(vec![misnamed]),
+    ];
+    Hosts::fixed(1).assert_all_fail(ANN, InvalidArgument, &requests);
+}
+
+#[test]
+fn byte_quota_must_cover_the_stored_entries_unless_they_are_void() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(BOB, put("tea", blob('t')));
+    hosts.run(SECOND);
+    hosts.ok(ANN, api::Stop::new());
+    for (cutoff_at, expected) in [(None, Some(InvalidArgument)), (Some(UnixMillis(0)), None)] {
+        let failure = open_with(&mut hosts, |options| {
+            options.start = fixed(1);
+            options.quota.max_bytes = 900;
+            options.former_members = vec![api::FormerBot::new(id(BOB)).with_cutoff_at(cutoff_at)];
+        });
+        assert_eq!(failure, expected);
+    }
+}
+
+#[test]
+fn damaged_item_that_the_bot_can_do_without_causes_a_warning() {
+    for prefix in ["node/grantees", "data/", "command/"] {
+        let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+        let command = register(&mut hosts, ANN, Allow::Only(vec!["bob".into()]));
+        hosts.send(BOB, call(Some("ann")));
+        invocation(&mut hosts, ANN, command);
+        hosts.ok(ANN, put("tea", json("hot")));
+        hosts.crash(BOB);
+
+        hosts.start(ANN, Start::Resume);
+        assert_eq!(hosts.warnings(ANN), []);
+
+        hosts.corrupt(ANN, prefix.as_bytes());
+        hosts.start(ANN, Start::Resume);
+        assert_eq!(
+            hosts.warnings(ANN),
+            [WarningKind::StorageCorrupted],
+            "{prefix}"
+        );
+    }
+}
+
+#[test]
+fn settings_of_another_bot_prevent_the_start() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.net.overwrite_item(at(BOB), hosts.stored_settings());
+    assert_eq!(
+        hosts.open(BOB, options(BOB, fixed(2))).unwrap_err().kind,
+        WrongCommunity
+    );
+}
+
+#[test]
+fn settings_with_trailing_bytes_count_as_damaged() {
+    use interbot::internal::storage::{decode_item, encode_item};
+
+    let mut hosts = Hosts::fixed(1);
+    let StorageItem { key, value } = hosts.stored_settings();
+    let body = decode_item(&id(ANN), &key, &value).unwrap();
+    let value = encode_item(&id(ANN), &key, &[&body[..], &[0]].concat());
+    hosts
+        .net
+        .overwrite_item(at(ANN), StorageItem { key, value });
+    assert_eq!(
+        open_with(&mut hosts, |it| it.start = Start::Resume),
+        Some(StorageCorrupted)
+    );
+}
+
+#[test]
+fn member_expects_members_and_invited_bots_and_an_applicant_its_inviter() {
+    let expects = |hosts: &Hosts, bot, peer, credential: &[u8]| {
+        hosts
+            .net
+            .node(at(bot))
+            .expects(Network::START_TIME, id(peer), credential)
+    };
+    let hosts = Hosts::isolated(2);
+    assert!(expects(&hosts, ANN, BOB, &[]) && !expects(&hosts, ANN, CAT, &[]));
+    let hosts = Hosts::with_applicant();
+    assert!(expects(&hosts, BOB, ANN, &[]) && !expects(&hosts, BOB, CAT, &[]));
+
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.ok(BOB, api::Leave::new());
+    assert!(!expects(&hosts, BOB, ANN, &[]) && !expects(&hosts, ANN, BOB, &[]));
+    hosts.ok(ANN, api::Invite::new());
+    let token = hosts
+        .net
+        .node(at(ANN))
+        .unused_invitations(Network::START_TIME)[0];
+    assert!(expects(&hosts, ANN, CAT, &token) && !expects(&hosts, ANN, CAT, &[0; 32]));
+}
+
+#[test]
+fn start_without_a_name_keeps_the_stored_one() {
+    let mut hosts = Hosts::isolated(0);
+    hosts.ok(ANN, api::SetMembers::new(vec![id(BOB).into()]));
+    hosts.open(ANN, Options::default()).unwrap();
+    assert_eq!(hosts.ok(ANN, api::GetMember::new("ann")).id, id(ANN));
+}
+
+#[test]
+fn bot_that_has_lost_its_ledger_keeps_its_entries_while_it_applies() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.ok(ANN, put("tea", json("hot")));
+    hosts.run(SECOND);
+    hosts.ok(BOB, api::Stop::new());
+    let invitation = hosts.ok(ANN, api::Invite::new().with_role(InvitedRole::Rejoin));
+    hosts.crash(ANN);
+    hosts.net.erase_items(at(BOB), b"membership/");
+    hosts.start(BOB, join(&invitation));
+    assert_eq!(hosts.status(BOB).data.entries, 1);
+}
+
+#[test]
 fn corrupted_settings_cost_a_voted_community_only_a_warning() {
     let mut hosts = Hosts::pair();
     hosts.corrupt(BOB, SETTINGS_KEY);
@@ -195,6 +364,33 @@ fn writes_right_after_join_wait_for_admission_and_keep_their_order() {
 }
 
 #[test]
+fn request_of_an_applicant_waits_ten_seconds_for_the_admission() {
+    let message = Hosts::fixed(1).ok(ANN, api::SendMessage::new("ann", Json::NULL));
+    let of_members = requests![
+        call(None),
+        api::CallAll::new("echo"),
+        api::Acknowledge::new(message),
+        api::Connect::new("ann", "ann"),
+        admission(CAT),
+        api::Vote::new("1", Choice::Yes),
+        api::Resign::new(),
+        api::Leave::new(),
+    ];
+    let mut hosts = Hosts::with_applicant();
+    for request in requests_of_writers().into_iter().chain(of_members) {
+        let started = hosts.net.now();
+        let name = request.name();
+        assert_eq!(
+            hosts.error(BOB, request).message,
+            "this bot is not a member yet",
+            "{name}"
+        );
+        assert_eq!(hosts.net.now().since(started), 10 * SECOND, "{name}");
+    }
+    assert_eq!(hosts.error(BOB, api::CompareData::new()).kind, NotAMember);
+}
+
+#[test]
 fn unreachable_inviter_is_named_in_events_and_errors() {
     let mut hosts = Hosts::founder();
     let invitation = hosts.ok(ANN, super::invite_voter());
@@ -246,6 +442,30 @@ fn ready_implies_that_existing_data_has_arrived() {
     hosts.start(BOB, join(&invitation));
     hosts.ok(BOB, api::Ready::default());
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
+}
+
+#[test]
+fn request_after_a_start_waits_for_links_only_if_they_could_help() {
+    for (request, seconds) in [
+        (Request::from(call(None)), 5),
+        (call(None).with_timeout_ms(2_000).into(), 2),
+        (api::CallAll::new("echo").into(), 5),
+        (publish("", Json::NULL).into(), 5),
+        (api::Ready::new().into(), 10),
+        (call(Some("ann")).into(), 0),
+        (api::Invite::new().into(), 0),
+    ] {
+        let times =
+            [1, 2].map(|members| Hosts::isolated(members).time_to_answer(ANN, request.clone()));
+        assert_eq!(times, [Duration::ZERO, seconds * SECOND], "{request:?}");
+    }
+}
+
+#[test]
+fn bot_is_ready_as_soon_as_it_has_synchronised() {
+    let mut hosts = Hosts::fixed(2);
+    assert!(hosts.status(BOB).uptime_ms < 5_000);
+    assert_eq!(hosts.net.node(at(BOB)).stats().handshakes, 1);
 }
 
 #[test]
@@ -314,41 +534,15 @@ fn wall_clock_follows_the_host() {
 }
 
 #[test]
-fn warnings_wait_for_the_first_subscriber_within_a_limit() {
-    let mut hosts = Hosts::founder();
-    let warning = |number: u32| api::Warning {
-        kind: WarningKind::Network,
-        member: None,
-        message: number.to_string(),
-    };
-    for number in 0..100 {
-        hosts.net.inject(at(ANN), Input::Warning(warning(number)));
+fn wall_clock_is_followed_if_it_deviates_by_more_than_100_ms() {
+    let mut hosts = Hosts::fixed(1);
+    for (offset, followed) in [(100, 0), (101, 101)] {
+        hosts.net.set_clock_offset(at(ANN), offset);
+        assert_eq!(
+            hosts.ok(ANN, api::GetTime::new()).wall.0,
+            Network::START_TIME.0 + followed
+        );
     }
-    let events = hosts.subscribe(ANN, api::Events::new());
-    let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
-    assert_eq!(hosts.events(ANN, events), expected);
-}
-
-#[test]
-fn observer_does_not_take_warnings_from_the_first_subscriber() {
-    let mut hosts = Hosts::founder();
-    let warnings = ["before", "after"].map(|message| api::Warning {
-        kind: WarningKind::Network,
-        member: None,
-        message: message.into(),
-    });
-    hosts
-        .net
-        .inject(at(ANN), Input::Warning(warnings[0].clone()));
-    let observer = hosts.subscribe(ANN, api::ObserveEvents::new());
-    hosts
-        .net
-        .inject(at(ANN), Input::Warning(warnings[1].clone()));
-    let [first, second] = [(); 2].map(|()| hosts.subscribe(ANN, api::Events::new()));
-    let expected = warnings.map(Event::Warning);
-    assert_eq!(hosts.events(ANN, observer), expected);
-    assert_eq!(hosts.events(ANN, first), expected);
-    assert_eq!(hosts.events(ANN, second), []);
 }
 
 #[test]

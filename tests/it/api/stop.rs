@@ -1,11 +1,6 @@
-//! Orderly shutdown.
+//! Orderly shutdown, and the cancellation of requests.
 
-use interbot::api::{self, Allow, ErrorKind, Event};
-use interbot::{Input, Start};
-
-use super::commands::{call, echo, invocation, register};
-use super::harness::*;
-use super::posts::{bodies, publish};
+use super::*;
 
 #[test]
 fn stop_answers_every_request_and_ends_every_subscription() {
@@ -171,4 +166,107 @@ fn stop_turns_uncommitted_submission_into_pending_receipt() {
     assert!(
         matches!(hosts.wait(ANN, resign), Ok(api::Response::Resign(receipt)) if receipt.pending.is_some())
     );
+}
+
+#[test]
+fn request_cannot_cancel_itself() {
+    let mut hosts = Hosts::fixed(1);
+    let previous = hosts.send(ANN, api::GetTime::new());
+    hosts.ok(ANN, api::Cancel::new(RequestId(previous.0 + 1)));
+}
+
+#[test]
+fn stopping_bot_finishes_its_reads_and_can_complete_a_claim() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, put("tea", blob('t')));
+    hosts.ok(ANN, claim());
+    hosts.net.set_disk_stalled(at(ANN), true);
+    let read = hosts.send(ANN, get("tea"));
+    hosts.send(ANN, api::Stop::new());
+    let complete = api::CompleteClaim::new("jobs", "tea");
+    hosts.ok(ANN, complete.clone());
+
+    hosts.net.set_disk_stalled(at(ANN), false);
+    assert_eq!(hosts.failure(ANN, read), None);
+    assert_eq!(hosts.error(ANN, complete).kind, Stopped);
+}
+
+#[test]
+fn stop_keeps_the_links_until_the_writes_are_durable() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.net.set_disk_stalled(at(ANN), true);
+    hosts.send(ANN, put("tea", Json::NULL));
+    hosts.send(ANN, api::Stop::new());
+    hosts.run(4 * SECOND);
+    assert_eq!(hosts.status(BOB).links, 1);
+
+    // This is still before the time limit of five seconds.
+    hosts.net.set_disk_stalled(at(ANN), false);
+    hosts.run(SECOND / 2);
+    assert_eq!(hosts.status(BOB).links, 0);
+    assert!(hosts.ok(BOB, get("tea")).is_some());
+}
+
+#[test]
+fn stop_ends_the_wait_for_the_first_links() {
+    let mut hosts = Hosts::isolated(2);
+    let held = hosts.send(ANN, call(None));
+    hosts.send(ANN, api::Stop::new());
+    assert_eq!(hosts.failure(ANN, held), Some(UnknownCommand));
+}
+
+#[test]
+fn command_that_outlasts_the_stop_can_make_no_more_requests() {
+    let mut hosts = Hosts::fixed(1);
+    register(&mut hosts, ANN, Allow::Members);
+    hosts.send(ANN, call(None));
+    hosts.ok(ANN, api::Stop::new());
+    assert_eq!(hosts.error(ANN, get("tea")).kind, Stopped);
+}
+
+#[test]
+fn cancelled_request_causes_no_more_work() {
+    let mut hosts = Hosts::isolated(2);
+    for request in requests![call(None), api::Watch::new("facts"), api::Inbox::new()] {
+        let id = hosts.send(ANN, request);
+        hosts.ok(ANN, api::Cancel::new(id));
+    }
+    let command = register(&mut hosts, ANN, Allow::Members);
+    assert_eq!(hosts.events(ANN, command), []);
+
+    hosts.net.set_disk_stalled(at(ANN), true);
+    hosts.send(ANN, put("tea", blob('t')));
+    hosts.send(ANN, api::SendMessage::new("ann", blob('m')));
+    hosts.run(SECOND);
+    assert_eq!(hosts.net.stalled_loads(at(ANN)), 0);
+}
+
+#[test]
+fn cancelled_read_does_not_delay_a_stop() {
+    let mut hosts = Hosts::fixed(1);
+    hosts.ok(ANN, put("tea", blob('t')));
+    hosts.net.set_disk_stalled(at(ANN), true);
+    let read = hosts.send(ANN, get("tea"));
+    hosts.ok(ANN, api::Cancel::new(read));
+    hosts.send(ANN, api::Stop::new());
+
+    // Only a bot that still waits for its work would accept this.
+    assert_eq!(
+        hosts
+            .error(ANN, api::CompleteClaim::new("jobs", "tea"))
+            .kind,
+        Stopped
+    );
+}
+
+#[test]
+fn received_entry_is_written_when_a_stop_begins() {
+    let mut hosts = Hosts::fixed(2);
+    // The running command delays the end of the stop.
+    register(&mut hosts, ANN, Allow::Members);
+    hosts.send(ANN, call(None));
+    hosts.ok(BOB, put("tea", blob('t')));
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 0);
+    hosts.send(ANN, api::Stop::new());
+    assert_eq!(hosts.count_stored(ANN, StorageItem::BLOB_PREFIX), 1);
 }

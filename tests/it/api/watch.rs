@@ -1,8 +1,8 @@
 //! Watches of values, counters and endorsements.
 
-use interbot::api::{self, ChangeCause, Event, Json, MergeKind, NamedBot};
+use interbot::api::{ChangeCause, NamedBot};
 
-use super::harness::*;
+use super::*;
 
 fn watch(prefix: &str) -> api::Watch {
     api::Watch::new("facts").with_prefix(prefix)
@@ -144,4 +144,41 @@ fn endorsement_appears_at_threshold_and_ends_when_a_voter_resigns() {
             other => panic!("unexpected {other:?}"),
         });
     assert_eq!(entries.collect::<Vec<_>>(), [entry, None]);
+}
+
+#[test]
+fn voter_with_another_value_is_no_endorser() {
+    let mut hosts = Hosts::fixed(3);
+    for (bot, value) in [(ANN, "hot"), (BOB, "hot"), (CAT, "cold")] {
+        hosts.ok(bot, put("tea", json(value)).with_kind(MergeKind::PerAuthor));
+    }
+    hosts.run(SECOND);
+    let entry = hosts
+        .ok(ANN, api::GetEndorsed::new("facts", "tea", 2))
+        .unwrap();
+    assert_eq!(entry.endorsers.len(), 2);
+}
+
+#[test]
+fn watch_reports_a_damaged_value_as_a_lost_event() {
+    let mut hosts = Hosts::fixed(1);
+    let endorse = |key, value| put(key, value).with_kind(MergeKind::PerAuthor);
+    hosts.ok(ANN, endorse("first", blob('t')));
+    let watch = hosts.subscribe(ANN, api::WatchEndorsed::new("facts", 1));
+    let blob_prefix = StorageItem::BLOB_PREFIX.as_bytes();
+    let stored = hosts
+        .net
+        .stored_items(at(ANN))
+        .find(|item| item.key.starts_with(blob_prefix));
+    let key = stored.unwrap().key.clone();
+
+    hosts.net.set_disk_stalled(at(ANN), true);
+    hosts.send(ANN, endorse("second", blob('t')));
+    hosts.send(ANN, endorse("third", json("inline")));
+    hosts.net.inject(at(ANN), Input::Loaded(key, None));
+    hosts.run(60 * SECOND);
+    assert_eq!(
+        hosts.event_names(ANN, watch, "")[..2],
+        ["lagged", "endorsement_changed"]
+    );
 }

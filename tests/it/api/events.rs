@@ -3,6 +3,26 @@
 use super::*;
 
 #[test]
+fn pause_blames_the_other_clocks_only_if_they_are_far_ahead() {
+    for (ahead_secs, is_blamed) in [(-3_600, false), (5, false), (3_600, true)] {
+        // Since both have entries from tomorrow, neither redates its own.
+        let mut hosts = Hosts::fixed(2);
+        for bot in [ANN, BOB] {
+            hosts.net.set_clock_offset(at(bot), 86_400_000);
+        }
+        for bot in [ANN, BOB] {
+            hosts.ok(bot, put(&bot.to_string(), Json::NULL));
+        }
+        hosts.run(3 * SECOND);
+        hosts.net.set_clock_offset(at(ANN), 0);
+        hosts.net.set_clock_offset(at(BOB), ahead_secs * 1_000);
+        hosts.run(10 * SECOND);
+        let pause = hosts.status(ANN).paused.unwrap();
+        assert_eq!(pause.contains("community is ahead"), is_blamed, "{pause}");
+    }
+}
+
+#[test]
 fn new_member_list_is_announced_as_its_differences() {
     let mut hosts = Hosts::isolated(2);
     let feed = hosts.subscribe(ANN, api::Events::new());
@@ -41,6 +61,44 @@ fn presence_is_announced_only_when_it_changes() {
     hosts.run(31 * SECOND);
     hosts.ok(ANN, api::Stop::new());
     assert_eq!(hosts.event_names(ANN, feed, "presence").len(), 0);
+}
+
+#[test]
+fn warnings_wait_for_the_first_subscriber_within_a_limit() {
+    let mut hosts = Hosts::founder();
+    let warning = |number: u32| api::Warning {
+        kind: WarningKind::Network,
+        member: None,
+        message: number.to_string(),
+    };
+    for number in 0..100 {
+        hosts.net.inject(at(ANN), Input::Warning(warning(number)));
+    }
+    let events = hosts.subscribe(ANN, api::Events::new());
+    let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
+    assert_eq!(hosts.events(ANN, events), expected);
+}
+
+#[test]
+fn observer_does_not_take_warnings_from_the_first_subscriber() {
+    let mut hosts = Hosts::founder();
+    let warnings = ["before", "after"].map(|message| api::Warning {
+        kind: WarningKind::Network,
+        member: None,
+        message: message.into(),
+    });
+    hosts
+        .net
+        .inject(at(ANN), Input::Warning(warnings[0].clone()));
+    let observer = hosts.subscribe(ANN, api::ObserveEvents::new());
+    hosts
+        .net
+        .inject(at(ANN), Input::Warning(warnings[1].clone()));
+    let [first, second] = [(); 2].map(|()| hosts.subscribe(ANN, api::Events::new()));
+    let expected = warnings.map(Event::Warning);
+    assert_eq!(hosts.events(ANN, observer), expected);
+    assert_eq!(hosts.events(ANN, first), expected);
+    assert_eq!(hosts.events(ANN, second), []);
 }
 
 #[test]
@@ -125,18 +183,6 @@ fn entries_from_a_fast_clock_cause_a_warning() {
     hosts.status(ANN);
     hosts.run(45 * SECOND);
     assert!(hosts.warnings(ANN).contains(&WarningKind::Paused));
-}
-
-#[test]
-fn wall_clock_is_followed_if_it_deviates_by_more_than_100_ms() {
-    let mut hosts = Hosts::fixed(1);
-    for (offset, followed) in [(100, 0), (101, 101)] {
-        hosts.net.set_clock_offset(at(ANN), offset);
-        assert_eq!(
-            hosts.ok(ANN, api::GetTime::new()).wall.0,
-            Network::START_TIME.0 + followed
-        );
-    }
 }
 
 #[test]

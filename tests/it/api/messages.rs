@@ -1,12 +1,12 @@
-//! Posts and direct messages.
+//! Direct messages.
 
 use interbot::internal::protocol::data::Namespace;
-use interbot::internal::protocol::data::mailbox::MailId;
+use interbot::internal::protocol::data::mailbox::{MAX_UNACKNOWLEDGED, MailId};
 use interbot::sim::Attack;
 
 use super::*;
 
-pub(super) fn messages(hosts: &mut Hosts, bot: usize, inbox: RequestId) -> Vec<Json> {
+fn messages(hosts: &mut Hosts, bot: usize, inbox: RequestId) -> Vec<Json> {
     let bodies = hosts
         .events(bot, inbox)
         .into_iter()
@@ -45,25 +45,6 @@ fn acknowledgement_of_a_reader_survives_a_crash() {
     hosts.start(BOB, Start::Resume);
     let inbox = hosts.subscribe(BOB, api::Inbox::new());
     assert_eq!(messages(&mut hosts, BOB, inbox), [json("two")]);
-}
-
-#[test]
-fn new_post_does_not_overtake_an_early_one_that_waits_for_storage() {
-    let mut hosts = Hosts::fixed(2);
-    hosts.subscribe(BOB, api::Subscribe::new("second"));
-    hosts.ok(ANN, publish("first", json("first")));
-    hosts.run(SECOND);
-    hosts.net.set_disk_latency(SECOND);
-    hosts.ok(ANN, publish("second", json("second")));
-    hosts.run(SECOND / 2);
-
-    hosts.send(BOB, put("tea", Json::NULL));
-    let all = hosts.subscribe(BOB, api::Subscribe::new("*"));
-    hosts.run(5 * SECOND);
-    assert_eq!(
-        bodies(hosts.events(BOB, all)),
-        ["first", "second"].map(json)
-    );
 }
 
 #[test]
@@ -111,18 +92,6 @@ fn message_that_does_not_decrypt_is_acknowledged() {
         2,
         "the message and its acknowledgement"
     );
-}
-
-#[test]
-fn stop_stores_the_cursor_of_a_post_that_had_no_subscriber() {
-    let mut hosts = Hosts::fixed(2);
-    hosts.ok(ANN, publish("news", Json::NULL));
-    hosts.run(SECOND);
-    hosts.ok(BOB, api::Stop::new());
-    hosts.start(BOB, Start::Resume);
-    let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
-    hosts.run(10 * SECOND);
-    assert_eq!(hosts.events(BOB, subscription), []);
 }
 
 #[test]
@@ -220,30 +189,6 @@ fn expiry_is_corrected_once_the_clock_has_gained_more_than_five_seconds() {
 }
 
 #[test]
-fn cancelled_subscription_takes_its_early_posts_and_their_gap_along() {
-    let mut hosts = Hosts::fixed(2);
-    for (count, first_event) in [(70, "post_gap"), (1, "post")] {
-        for _ in 0..count {
-            hosts.ok(ANN, publish("news", value_of_len(60_000)));
-        }
-        hosts.run(SECOND);
-        let subscription = hosts.subscribe(BOB, api::Subscribe::new("news"));
-        let events = hosts.event_names(BOB, subscription, "");
-        assert_eq!((events.len(), events[0]), (count, first_event));
-        hosts.ok(BOB, api::Cancel::new(subscription));
-    }
-}
-
-#[test]
-fn head_reports_the_last_post_of_the_previous_run() {
-    let mut hosts = Hosts::fixed(2);
-    hosts.ok(ANN, publish("news", Json::NULL));
-    hosts.ok(ANN, api::Stop::new());
-    hosts.start(ANN, Start::Resume);
-    assert_eq!(hosts.net.node(at(ANN)).heads().state().last_post, 1);
-}
-
-#[test]
 fn clock_step_before_a_message_does_not_count_towards_its_correction() {
     let mut hosts = Hosts::isolated(2);
     hosts.net.set_clock_offset(at(ANN), 4_000);
@@ -265,24 +210,38 @@ fn message_whose_lifetime_is_over_gets_no_new_expiry() {
     assert_eq!(seconds_until_expiry(&mut hosts), Some(40));
 }
 
-#[test]
-fn missed_post_is_reported_unless_its_author_has_become_a_reader() {
-    for (is_demoted, gaps) in [(false, 1), (true, 0)] {
-        let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
-        let news = hosts.subscribe(ANN, api::Subscribe::new("news"));
-        hosts.ok(BOB, publish("news", json("received")));
-        hosts.run(SECOND);
-        hosts.net.partition(&[&[at(ANN)], &[at(BOB)]]);
-        hosts.ok(BOB, publish("news", json("missed")));
-        hosts.run(400 * SECOND);
-
-        if is_demoted {
-            let demotion = ProposedChange::set_role("bob", MemberRole::Reader, None);
-            hosts.ok(ANN, api::Propose::new(demotion));
-        }
-        hosts.net.heal();
-        hosts.run(400 * SECOND);
-        let events = hosts.event_names(ANN, news, "");
-        assert_eq!(events[1..], ["post_gap"][..gaps]);
+/// Sends Bob about 300 kB of messages, and returns their bodies.
+fn send_backlog(hosts: &mut Hosts) -> Vec<Json> {
+    let bodies: Vec<_> = (0..250).map(|n| json(&format!("{n:0900}"))).collect();
+    for body in &bodies {
+        hosts.ok(ANN, api::SendMessage::new("bob", body.clone()));
     }
+    bodies
+}
+
+#[test]
+fn messages_of_a_sync_are_delivered_in_order_when_it_ends() {
+    let mut hosts = Hosts::isolated(2);
+    let sent = send_backlog(&mut hosts);
+    link_bob(&mut hosts, 100_000);
+    let inbox = hosts.subscribe(BOB, api::Inbox::new());
+
+    hosts.ok(BOB, api::Ready::new());
+    assert!(messages(&mut hosts, BOB, inbox) == sent[..MAX_UNACKNOWLEDGED]);
+}
+
+#[test]
+fn sync_delays_messages_for_at_most_ten_seconds() {
+    let mut hosts = Hosts::isolated(2);
+    send_backlog(&mut hosts);
+    link_bob(&mut hosts, 12_000);
+    let inbox = hosts.subscribe(BOB, api::Inbox::new());
+
+    hosts.run(9 * SECOND);
+    hosts.net.inject(at(BOB), Input::Timeout);
+    assert_ne!(hosts.status(BOB).data.entries, 0);
+    assert_eq!(messages(&mut hosts, BOB, inbox).len(), 0);
+
+    hosts.run(3 * SECOND);
+    assert_ne!(messages(&mut hosts, BOB, inbox).len(), 0);
 }

@@ -1,15 +1,14 @@
-//! Which addresses of other members a bot uses, and which it passes on.
+//! The other members that an inviter names to its applicant as fallbacks (M-54).
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use interbot::bytes::Bytes;
 use interbot::internal::protocol::overlay::Contacts;
-use interbot::internal::storage::{decode_item, encode_item};
 use interbot::{BotId, Direction, LinkId, Monitor};
 
 use super::*;
-
-const DAN: usize = 3;
 
 /// Records the members in each list of fallbacks that a bot sends.
 #[derive(Debug, Default)]
@@ -37,18 +36,6 @@ impl Monitor for SentFallbacks {
             self.0.lock().expect("not poisoned").push(members);
         }
     }
-}
-
-fn admit(hosts: &mut Hosts, bot: usize) {
-    let invitation = hosts.ok(ANN, api::Invite::new());
-    hosts.start(bot, join(&invitation));
-    hosts.run(5 * SECOND);
-}
-
-fn advertise(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
-    let addresses = addresses.iter().map(ToString::to_string);
-    hosts.ok(bot, api::SetAddresses::new(addresses.collect()));
-    hosts.run(2 * SECOND);
 }
 
 #[test]
@@ -86,85 +73,6 @@ fn outdated_bot_names_no_fallbacks() {
     hosts.ok(ANN, api::Propose::new(ProposedChange::amend(rules)));
     hosts.run(30 * SECOND);
     assert!(sent.take().is_empty());
-}
-
-#[test]
-fn addresses_in_a_head_with_a_lower_version_count_if_it_comes_from_its_author() {
-    let mut hosts = Hosts::fixed(2);
-    hosts.run(3 * SECOND);
-
-    // Raise the stored incarnation, which follows Bob's id, as if he had lost his storage since.
-    let is_address = |item: &&StorageItem| item.key.starts_with(b"addresses/");
-    let StorageItem { key, value } = hosts
-        .net
-        .stored_items(at(ANN))
-        .find(is_address)
-        .unwrap()
-        .clone();
-    let mut body = decode_item(&id(ANN), &key, &value).unwrap().to_vec();
-    body[32..40].fill(0x7f);
-    let value = encode_item(&id(ANN), &key, &body);
-    hosts
-        .net
-        .overwrite_item(at(ANN), StorageItem { key, value });
-    hosts.start(ANN, Start::Resume);
-    hosts.ok(ANN, api::Ready::new());
-
-    advertise(&mut hosts, BOB, &["moved"]);
-    hosts.crash(BOB);
-    hosts.run(5 * SECOND);
-    assert_eq!(hosts.dials(ANN).pop(), Some(("moved".into(), true)));
-}
-
-#[test]
-fn new_addresses_of_a_member_end_its_backoff() {
-    // Bob and Cat hear of each other through Ann. Nobody listens at "eve".
-    let mut hosts = Hosts::fixed(3);
-    advertise(&mut hosts, BOB, &[]);
-    advertise(&mut hosts, CAT, &["eve"]);
-    hosts.ok(BOB, api::Disconnect::new("cat"));
-    hosts.run(60 * SECOND);
-    let dials = hosts.dials(BOB).len();
-    let has_failed_again = (0..30).any(|_| {
-        hosts.run(SECOND);
-        hosts.dials(BOB).len() > dials
-    });
-    assert!(has_failed_again);
-
-    advertise(&mut hosts, CAT, &["cat"]);
-    assert!(hosts.ok(BOB, api::GetMember::new("cat")).is_linked);
-}
-
-#[test]
-fn address_of_the_source_of_a_checkpoint_is_used_for_nobody_else() {
-    let mut hosts = Hosts::founder();
-    hosts.ok(ANN, admission(BOB));
-    let source = format!("{}@cat", id(CAT));
-    hosts.send(
-        ANN,
-        api::FetchCheckpoint::new(unknown_checkpoint(9)).with_source(source),
-    );
-    hosts.error(ANN, api::Connect::new(id(BOB).to_string(), "bob"));
-    assert!(hosts.net.dials(at(ANN)).iter().all(|dial| dial.len() == 1));
-}
-
-#[test]
-fn former_member_dials_nobody_and_reports_no_presence() {
-    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
-    let feed = hosts.subscribe(BOB, api::Events::new());
-    hosts.ok(BOB, api::Leave::new());
-    let dials = hosts.dials(BOB);
-    hosts.run(60 * SECOND);
-    assert_eq!(hosts.dials(BOB), dials);
-    assert_eq!(hosts.event_names(BOB, feed, "presence").len(), 0);
-}
-
-fn stored_addresses(hosts: &Hosts, bot: usize) -> Vec<StorageItem> {
-    let items = hosts.net.stored_items(at(bot));
-    items
-        .filter(|item| item.key.starts_with(b"addresses/"))
-        .cloned()
-        .collect()
 }
 
 #[test]
@@ -215,15 +123,6 @@ fn member_is_not_named_as_its_own_fallback() {
 }
 
 #[test]
-fn end_of_a_download_keeps_the_member_link_with_its_source() {
-    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
-    let feed = hosts.subscribe(BOB, api::Events::new());
-    let fetch = api::FetchCheckpoint::new(unknown_checkpoint(9));
-    hosts.error(BOB, fetch.with_source("ann@ann".to_string()));
-    assert_eq!(hosts.event_names(BOB, feed, "link").len(), 0);
-}
-
-#[test]
 fn old_head_does_not_replace_a_confirmed_fallback_after_a_restart() {
     let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
     advertise(&mut hosts, BOB, &["obsolete"]);
@@ -242,4 +141,49 @@ fn old_head_does_not_replace_a_confirmed_fallback_after_a_restart() {
     let is_obsolete = |item: &StorageItem| item.value.windows(8).any(|text| text == b"obsolete");
     assert!(stored_addresses(&hosts, CAT).iter().any(is_obsolete));
     assert!(!stored_addresses(&hosts, DAN).iter().any(is_obsolete));
+}
+
+/// Counts the lists of fallbacks on a bot's links.
+#[derive(Debug, Default)]
+struct FallbackLists(AtomicUsize);
+
+impl Monitor for FallbackLists {
+    fn on_message(&self, _: LinkId, _: Option<BotId>, _: Direction, message: &Bytes) {
+        self.0
+            .fetch_add(Contacts::decode(message).is_ok().into(), Relaxed);
+    }
+}
+
+#[test]
+fn only_an_invited_applicant_gets_fallbacks_and_it_stores_them_until_its_admission() {
+    let mut hosts = Hosts::pair();
+    let expired = hosts.ok(ANN, api::Invite::new().with_lifetime_ms(1));
+    let valid = hosts.ok(ANN, api::Invite::new());
+    hosts.run(3 * SECOND);
+    for (bot, invitation, stored) in [(4, expired, 0), (CAT, valid, 1)] {
+        let lists = Arc::new(FallbackLists::default());
+        let mut options = options(bot, join(&invitation));
+        options.monitors.push(lists.clone());
+        hosts.open(bot, options).unwrap();
+        hosts.run(SECOND);
+        assert_eq!(lists.0.load(Relaxed), stored);
+        assert_eq!(hosts.count_stored(bot, "join/contacts"), stored);
+    }
+    assert_eq!(
+        hosts.error(4, api::Ready::new()).message,
+        "this bot's application has failed"
+    );
+
+    // The admission happens in Cat's absence, and no HEAD of Bob is left when she returns.
+    hosts.crash(CAT);
+    hosts.ok(BOB, api::Vote::new("2", Choice::Yes));
+    hosts.run(SECOND);
+    hosts.crash(BOB);
+    for bot in [ANN, CAT] {
+        hosts.start(bot, Start::Resume);
+    }
+    hosts.run(10 * SECOND);
+    assert_eq!(hosts.count_stored(CAT, "join/contacts"), 0);
+    assert_eq!(hosts.count_stored(CAT, "addresses/"), 2);
+    assert!(hosts.dials(CAT).contains(&("bob".into(), true)));
 }
