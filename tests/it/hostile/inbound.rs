@@ -1,4 +1,7 @@
-//! Tests of inbound links: handshake floods, non-members, duplicate links and invalid messages.
+//! Tests of inbound and open links: handshake floods, non-members, duplicate links and invalid
+//! messages.
+
+use interbot::internal::protocol::membership::ItemId;
 
 use super::*;
 
@@ -98,6 +101,19 @@ fn oldest_connection_that_sent_nothing_is_evicted_first() {
         slots.push(node.accept(T0));
         assert_eq!(node.drain(T0).closed, [slots[oldest]]);
     }
+}
+
+#[test]
+fn accepted_stream_that_stays_silent_is_evicted_or_times_out() {
+    let mut node = node_with(|options| options.limits.max_pending_handshakes = 1);
+    let [evicted, link] = [(); 2].map(|()| node.accept(T0));
+
+    // The eviction is reported without a further input.
+    let drained = node.drain(T0);
+    assert_eq!(drained.closed, [evicted]);
+    assert_eq!(drained.reasons(), [CloseReason::Local(CloseCode::Full)]);
+
+    assert_eq!(run_timers(&mut node, at(60_000)).closed, [link]);
 }
 
 #[test]
@@ -350,6 +366,18 @@ fn invalid_message_closes_only_its_own_link() {
 }
 
 #[test]
+fn membership_message_closes_a_link_in_a_community_without_voting() {
+    let mut node = node();
+    let mut peer = connect(&mut node, 2);
+    let message =
+        bytes_of(|out| MembershipMessage::Want(vec![ItemId(Default::default())]).encode(out));
+    assert_eq!(
+        send(&mut node, &mut peer, &message).reasons(),
+        [PeerError::BadMessage.into()]
+    );
+}
+
+#[test]
 fn received_posts_authored_by_non_member_or_self_are_dropped_and_counted() {
     let mut node = node();
     let mut scripted = connect(&mut node, 2);
@@ -434,5 +462,106 @@ fn lack_of_a_common_version_is_a_passing_hint_at_both_ends() {
             };
             assert_eq!(status.upgrade.map(|upgrade| upgrade.cause), expected);
         }
+    }
+}
+
+#[test]
+fn removal_ends_a_handshake_at_once_and_an_open_link_after_five_seconds() {
+    let mut node = sole_voter(&[2, 3]);
+    let link = dial(&mut node, 2);
+    node.input(T0, Input::Dialled(link, ChannelBinding::None));
+    assert_eq!(remove(&mut node, 2).closed, [link]);
+
+    let peer = link_as(&mut node, 3, LinkKind::Member);
+    assert_eq!(remove(&mut node, 3).closed, []);
+    assert_eq!(run_timers(&mut node, at(4_999)).closed, []);
+    assert_eq!(run_timers(&mut node, at(5_000)).closed, [peer.id]);
+}
+
+#[test]
+fn removal_from_a_fixed_list_closes_the_link_at_once() {
+    let mut node = node();
+    let [removed, _] = [2, 3].map(|seed| connect(&mut node, seed));
+    node.request(T0, api::SetMembers::new(vec![id(3).into()]));
+    assert_eq!(node.drain(T0).closed, [removed.id]);
+}
+
+#[test]
+fn bytes_do_not_postpone_the_verdict_on_a_second_process() {
+    let mut node = linked_founder();
+    // The invitation only makes the credentials differ from those of the first link.
+    let invitation = invite(&mut node);
+    let mut second = accept(&mut node, 2, LinkKind::Member, Some(&invitation));
+    assert_eq!(exchange(&mut node, &mut second, T0).0.closed, []);
+    node.receive(at(1_000), second.id, &[]);
+    assert_eq!(run_timers(&mut node, at(1_999)).closed, []);
+    assert_eq!(run_timers(&mut node, at(2_000)).closed, [second.id]);
+}
+
+#[test]
+fn only_a_member_can_report_a_second_process() {
+    for (seed, is_believed) in [(2, true), (10, false)] {
+        let mut node = founder();
+        let mut peer = link_as(&mut node, seed, LinkKind::Restricted);
+        peer.link
+            .close(T0, CloseCode::SecondProcess, Duration::ZERO);
+        exchange(&mut node, &mut peer, T0);
+        let Ok(api::Response::GetStatus(status)) = node.call(T0, api::GetStatus::new()) else {
+            panic!("the node has a status");
+        };
+        assert_eq!(status.duplicate_seen_ms.is_some(), is_believed);
+    }
+}
+
+#[test]
+fn lack_of_a_common_version_causes_one_warning_per_run() {
+    let mut node = node();
+    node.call(T0, api::Events::new()).unwrap();
+    // A CONNECT for the versions 2 to 3, with its tag in this community.
+    let tag = interbot_testkit::vectors::unhex("5175540829da52f461d65caec72adf1f");
+    let connect = [&[0, 0, 0, 87, 1, 2, 3, 0, 2, 1, 2][..], &[9; 64], &tag].concat();
+    for warnings in [1, 0] {
+        let link = node.accept(T0);
+        node.receive(T0, link, &connect);
+        assert_eq!(node.drain(T0).delivered.len(), warnings);
+    }
+}
+
+#[test]
+fn inbound_link_ends_a_begun_handshake_unless_that_would_win_the_tie_break() {
+    let seeds: Vec<u8> = (2..10).collect();
+    for would_win in [false, true] {
+        let seed = *seeds
+            .iter()
+            .find(|seed| (id(1) < id(**seed)) == would_win)
+            .unwrap();
+        let mut node = Host::start(fixed_members(&seeds), 1, 9);
+        let link = dial(&mut node, seed);
+        node.input(T0, Input::Dialled(link, ChannelBinding::None));
+        assert_eq!(
+            connect_at(&mut node, seed, seed, T0).1.closed.is_empty(),
+            would_win
+        );
+    }
+}
+
+#[test]
+fn restricted_link_does_not_wait_for_the_probe_of_a_member_link() {
+    let mut node = linked_founder();
+    let invitation = invite(&mut node);
+    let mut peer = accept(&mut node, 2, LinkKind::Restricted, Some(&invitation));
+    assert!(has_opened(&exchange(&mut node, &mut peer, T0).1));
+}
+
+#[test]
+fn open_links_are_probed_only_if_an_address_is_withdrawn() {
+    for (addresses, is_probed) in [(["old", "new"], false), (["new", "newer"], true)] {
+        let mut node = node_with(|options| options.addresses = vec!["old".into()]);
+        let silent = connect(&mut node, 2);
+        node.call(T0, api::SetAddresses::new(addresses.map(Into::into).into()))
+            .unwrap();
+        let has_closed =
+            (1..=11).any(|secs| run_timers(&mut node, at(secs * 1_000)).closed == [silent.id]);
+        assert_eq!(has_closed, is_probed);
     }
 }

@@ -1,34 +1,42 @@
 //! Tests of a whole node against misbehaving peers and hosts. Each misbehaviour must result in a
 //! specific close reason or error, without affecting other links.
 
+mod applicant;
 mod calls;
-mod checks;
 mod dials;
 mod flow_control;
+mod heads;
 mod hosts;
 mod inbound;
-mod slots;
+mod restricted;
+mod shutdown;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::MAX_POST_BODY;
 use interbot::api::{self, ErrorKind, Json};
+use interbot::bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
 };
+use interbot::internal::protocol::membership::MembershipMessage;
 use interbot::link::{
     Capabilities, ChallengeCache, CloseCode, CloseReason, Link, LinkAction, LinkConfig, LinkKind,
     PeerError, PeerParams,
 };
+use interbot::membership::{Genesis, Invitation, Rules};
 use interbot::{
-    Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, Options, Output, Rate,
+    Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, MAX_POST_BODY, Options,
+    Output, Rate,
 };
 
 use crate::host::{Drained, Host, T0, fixed_members, id, identity};
 use crate::link::TestLink;
+
+/// A message whose number has no meaning.
+const UNKNOWN_MESSAGE: &[u8] = b"\x81\x03";
 
 /// Returns the instant `millis` milliseconds after the test's start time [`T0`].
 fn at(millis: u64) -> Instant {
@@ -196,4 +204,181 @@ fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
         node.receive(now, link_id, &bytes);
     }
     ScriptedPeer { link, id: link_id }
+}
+
+/// Returns the node of the key 1, in a community whose founders have the keys 1 to 4. It has room
+/// for one restricted link.
+fn founder() -> Host {
+    founder_with(|_| {})
+}
+
+fn founder_with(change: impl FnOnce(&mut Options)) -> Host {
+    let identities = [1, 2, 3, 4].map(identity);
+    let founders = identities.each_ref().map(|identity| (identity, ""));
+    let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto)
+        .expect("the genesis is valid");
+    let mut options = Options::default();
+    options.start = interbot::Start::Genesis(Box::new(genesis));
+    options.addresses = vec!["a.example:7700".into()];
+    options.limits.max_restricted_links = 1;
+    change(&mut options);
+    Host::start(options, 1, 9)
+}
+
+/// Returns a [`founder`] that is linked with all other voters.
+fn linked_founder() -> Host {
+    let mut node = founder();
+    for seed in 2..=4 {
+        assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
+    }
+    node
+}
+
+fn invite(node: &mut Host) -> Invitation {
+    match node.call(T0, api::Invite::default()) {
+        Ok(api::Response::Invite(new)) => new.invitation.parse().expect("it is well-formed"),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Opens a stream from the key `seed` to `node`, and returns the peer before it has sent anything.
+fn accept(
+    node: &mut Host,
+    seed: u8,
+    kind: LinkKind,
+    invitation: Option<&Invitation>,
+) -> ScriptedPeer {
+    let hash = invitation.map(|invitation| invitation.token().hash().0);
+    let credentials = hash.as_ref().map_or(&[][..], |hash| hash);
+    let mut params = PeerParams::default();
+    params.credentials = Bytes::copy_from_slice(credentials);
+    let community = node
+        .ledger()
+        .expect("the node has a ledger")
+        .genesis()
+        .community();
+    let config = LinkConfig::new(&identity(seed), community)
+        .with_params(params)
+        .expect("the credentials fit");
+    let binding = ChannelBinding::None;
+    ScriptedPeer {
+        link: TestLink::from(Link::dial(
+            Arc::new(config.with_kind(kind)),
+            T0,
+            [seed; 32],
+            binding,
+            id(1),
+        )),
+        id: node.accept(T0),
+    }
+}
+
+/// Runs a handshake from the key `seed`, and returns the peer and code of each link that `node`
+/// closes as a result.
+fn open(
+    node: &mut Host,
+    seed: u8,
+    kind: LinkKind,
+    invitation: Option<&Invitation>,
+) -> Vec<(BotId, CloseCode)> {
+    let mut peer = accept(node, seed, kind, invitation);
+    let events = exchange(node, &mut peer, T0).0.events;
+    let closed = events.into_iter().filter_map(|event| match event {
+        Event::LinkDown {
+            peer: Some(peer),
+            reason: CloseReason::Local(code),
+            ..
+        } => Some((peer, code)),
+        Event::LinkDown { reason, .. } => panic!("unexpected close: {reason}"),
+        _ => None,
+    });
+    closed.collect()
+}
+
+fn bytes_of(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
+    let mut bytes = BytesMut::new();
+    encode(&mut bytes);
+    bytes.freeze()
+}
+
+fn send(node: &mut Host, peer: &mut ScriptedPeer, message: &[u8]) -> Drained {
+    assert_eq!(peer.link.send(T0, message), Ok(()));
+    exchange(node, peer, T0).0
+}
+
+/// Opens a link from the key `seed` to a node that has a ledger.
+fn link_as(node: &mut Host, seed: u8, kind: LinkKind) -> ScriptedPeer {
+    let mut peer = accept(node, seed, kind, None);
+    assert!(has_opened(&exchange(node, &mut peer, T0).1));
+    peer
+}
+
+fn run_timers(node: &mut Host, now: Instant) -> Drained {
+    node.input(now, Input::Timeout);
+    node.drain(now)
+}
+
+fn create() -> interbot::Start {
+    interbot::Start::Create {
+        rules: api::Rules::default(),
+        description: String::new(),
+    }
+}
+
+/// Returns a node that is the only voter, in a community with a learner for each of `seeds`.
+fn sole_voter(seeds: &[u8]) -> Host {
+    let mut node = founder_with(|options| options.start = create());
+    for seed in seeds {
+        decide(&mut node, api::ProposedChange::admit(id(*seed), None, ""));
+    }
+    node
+}
+
+fn decide(node: &mut Host, change: api::ProposedChange) -> Drained {
+    let request = node.request(T0, api::Propose::new(change));
+    let drained = node.drain(T0);
+    assert!(drained.responses[&request].is_ok());
+    drained
+}
+
+fn remove(node: &mut Host, seed: u8) -> Drained {
+    decide(
+        node,
+        api::ProposedChange::remove(id(seed).to_string(), None),
+    )
+}
+
+/// Moves `node` to a new branch, on which the keys `voters` vote.
+fn recover(node: &mut Host, voters: &[u8]) -> Drained {
+    let voters = voters.iter().map(|seed| id(*seed).to_string());
+    let response = node.call(T0, api::PrepareRecovery::new(voters.collect()));
+    let Ok(api::Response::PrepareRecovery(preview)) = response else {
+        panic!("{response:?}");
+    };
+    node.request(T0, api::ConfirmCheckpoint::new(preview.checkpoint));
+    node.drain(T0)
+}
+
+/// Makes `count` calls of 16 KiB to the member 2, which does not read them.
+fn queue_calls(node: &mut Host, count: usize) -> Drained {
+    let call = api::Call::new("echo").with_member(id(2).to_string());
+    for _ in 0..count {
+        node.request(
+            T0,
+            call.clone()
+                .with_arguments(Json::from_raw(vec![b'1'; 16 * 1024])),
+        );
+    }
+    node.drain_stalled(T0, |_| true)
+}
+
+/// Discards all actions, and returns how many there were and when the node wants to be woken.
+fn discard_actions(node: &mut Host) -> (usize, Option<Instant>) {
+    let mut count = 0;
+    loop {
+        match node.poll() {
+            Output::Do(_) => count += 1,
+            Output::Idle { wake_at } => return (count, wake_at),
+        }
+    }
 }

@@ -7,6 +7,51 @@ fn open_restricted(node: &mut Host, seed: u8) -> Vec<(BotId, CloseCode)> {
 }
 
 #[test]
+fn restricted_links_of_voters_and_outsiders_leave_room_for_an_applicant() {
+    let mut node = linked_founder();
+    for seed in [2, 3, 10] {
+        assert_eq!(open(&mut node, seed, LinkKind::Restricted, None), []);
+    }
+    assert_eq!(
+        open(&mut node, 11, LinkKind::Restricted, None),
+        [(id(11), CloseCode::Full)]
+    );
+    let invitation = invite(&mut node);
+    assert_eq!(
+        open(&mut node, 12, LinkKind::Restricted, Some(&invitation)),
+        []
+    );
+}
+
+#[test]
+fn one_invitation_with_many_keys_occupies_one_slot() {
+    let mut node = linked_founder();
+    let [honest, abused] = [(); 2].map(|()| invite(&mut node));
+    assert_eq!(open(&mut node, 10, LinkKind::Restricted, Some(&honest)), []);
+    assert_eq!(open(&mut node, 20, LinkKind::Restricted, Some(&abused)), []);
+    for seed in 21..30 {
+        let closed = open(&mut node, seed, LinkKind::Restricted, Some(&abused));
+        assert_eq!(closed, [(id(seed - 1), CloseCode::Replaced)]);
+    }
+}
+
+#[test]
+fn handshake_of_an_applicant_survives_a_hundred_later_ones() {
+    let mut node = linked_founder();
+    let invitation = invite(&mut node);
+    for seed in 10..=110 {
+        let mut peer = accept(
+            &mut node,
+            seed,
+            LinkKind::Restricted,
+            (seed == 10).then_some(&invitation),
+        );
+        node.receive(T0, peer.id, &peer.link.take_output());
+        assert_eq!(node.drain(T0).closed, []);
+    }
+}
+
+#[test]
 fn node_without_slots_refuses_even_a_voter() {
     let mut node = founder_with(|options| options.limits.max_restricted_links = 0);
     assert_eq!(

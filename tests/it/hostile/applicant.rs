@@ -2,7 +2,6 @@
 
 use interbot::StorageItem;
 use interbot::internal::protocol::overlay::{Contact, Contacts};
-use interbot::membership::Invitation;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use interbot::api::{Presence, WarningKind};
 use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
 
-use super::dialling::dial_across_branches;
+use super::dials::dial_across_branches;
 use super::*;
 
 fn latest_head(node: &mut Host, seed: u8) -> RawHead {
