@@ -14,7 +14,8 @@ use interbot::internal::wire::Codec;
 use interbot::membership::*;
 use interbot_testkit::vectors::{committed, unhex};
 
-use super::fixture::{Chain, START, Storage, Subject, apply_write, key, remove, set_role};
+use super::fixture::{Chain, START, key, remove, set_role};
+use super::subject::{Storage, Subject, apply_write};
 use super::verifier;
 
 /// Returns `bytes` with each byte changed in two ways, cut off at each length, and extended.

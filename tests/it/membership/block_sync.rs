@@ -1,17 +1,10 @@
-//! Block sync with honest, lying and stalling peers, and with conflicting ledgers (rules M-44, M-45
-//! and M-47).
+//! Block sync with honest, lying and stalling peers, and with conflicting ledgers (rules M-39 and
+//! M-44 to M-47).
 
 use interbot::internal::protocol::membership::consensus::VoteKind;
-use interbot::internal::protocol::membership::{
-    Block, BlockBody, Certificate, CommittedBlock, Evidence, LinkAccess, MAX_PAYLOAD_LEN,
-    MembershipEvent, MembershipMessage, MembershipViolation, QuorumSignatures, Recovery,
-};
-use interbot::internal::wire::Codec;
-use interbot::membership::{BlockId, Checkpoint, Choice, InvalidBlock};
 
-use super::harness::{
-    Community, MINUTE, SECOND, Script, Simulation, admission, proposal_item, vote_item,
-};
+use super::*;
+use MembershipMessage::{Blocks, GetBlocks};
 
 /// Returns a community of four at height 2, in which bot 0 is running without links at height 0.
 fn community_with_laggard() -> Community {
@@ -299,4 +292,73 @@ fn conflicting_ledger_yields_evidence_and_stops_nobody() {
     assert!(!community.accused_by(0).contains(&community.id(0)));
     community.submit(2, admission(7));
     community.reach(10, 5 * SECOND);
+}
+
+#[test]
+fn blocks_are_served_up_to_a_removal_and_only_for_an_anchor_in_that_part() {
+    let chain = every_role();
+    let at = |height| chain.ledger.checkpoint_at(height).unwrap();
+    let foreign = Chain::with_open_proposal().tip();
+
+    let mut subject = Subject::new(&chain, 0);
+    for (peer, anchor, count) in [
+        (READER, at(5), 6),
+        (READER, foreign, 0),
+        (FORMER_MEMBER, at(4), 5),
+        (FORMER_MEMBER, at(5), 0),
+    ] {
+        subject.link(peer, LinkAccess::Restricted);
+        let response = subject.exchange(peer, GetBlocks { from: 0, anchor });
+        assert_eq!(response, [Blocks(chain.encodings()[..count].to_vec())]);
+    }
+}
+
+#[test]
+fn peer_that_does_not_supply_its_claimed_blocks_is_unreachable_and_not_asked_again() {
+    let recovered = founders().with_recovery(&[1]);
+    for blocks in [Vec::new(), recovered.encodings().split_off(1)] {
+        let mut subject = Subject::new(&founders(), 0);
+        subject.machine.set_present(subject.now, [key(1)].into());
+        subject.unlink(4);
+        subject.announce(1, recovered.tip());
+        assert!(subject.machine.has_quorum());
+
+        // The first response starts the search for a fork, and the second ends it.
+        subject.exchange(1, Blocks(blocks.clone()));
+        assert_eq!(subject.exchange(1, Blocks(blocks)), []);
+        assert_eq!(subject.exchange(1, status(recovered.tip(), 1)), []);
+        assert!(!subject.machine.has_quorum());
+    }
+}
+
+#[test]
+fn voter_on_a_restricted_link_is_not_reachable() {
+    let mut subject = Subject::new(&founders(), 0);
+    subject.claim(4, founders().tip());
+    assert_eq!(subject.health().unreachable, [key(4)]);
+}
+
+#[test]
+fn block_that_conflicts_with_one_committed_since_the_request_is_no_violation() {
+    let committed = Chain::with_open_proposal();
+    let rival = founders().with_proposal(1, admit(STRANGER));
+    let mut subject = Subject::new(&founders(), 0);
+    subject.claim(2, rival.tip());
+    subject.catch_up(&committed);
+
+    subject.exchange(2, Blocks(rival.encodings().split_off(1)));
+
+    assert_eq!(subject.tip(), Some(committed.tip()));
+    assert_eq!(subject.health().diverged, [key(2)]);
+}
+
+#[test]
+fn response_to_a_request_from_before_a_recovery_is_ignored() {
+    let mut subject = Subject::new(&Chain::with_open_proposal(), 0);
+    subject.announce(1, every_role().tip());
+    subject.recover(0);
+
+    subject.exchange(1, Blocks(Vec::new()));
+
+    assert!(!subject.health().diverged.contains(&key(1)));
 }

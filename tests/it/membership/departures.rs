@@ -1,14 +1,9 @@
 //! A departing voter commits last (M-28.4), whatever its peers do.
 
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
-use interbot::internal::protocol::membership::{
-    CommittedBlock, GossipItem, MembershipMessage, MembershipViolation, NextStep,
-};
-use interbot::internal::wire::Codec;
-use interbot::membership::{Checkpoint, Departure, InvalidBlock};
 use interbot_testkit::network::LinkConfig;
 
-use super::harness::{Community, MINUTE, SECOND, Simulation, vote_item};
+use super::*;
 
 const LEAVER: usize = 0;
 
@@ -272,4 +267,21 @@ fn leaver_waits_for_a_voter_that_crashes_while_it_writes_the_block() {
     community.restart(1);
     switch_off_when_gone(&mut community, &[LEAVER]);
     assert_eq!(community.state(1).voters(), [community.id(1)]);
+}
+
+#[test]
+fn leaver_waits_three_seconds_for_lagging_voters_if_a_learner_supplies_its_block() {
+    let mut chain = every_role();
+    let mut subject = Subject::new(&chain, 0);
+    let before = chain.tip();
+    chain.leave(0, Departure::Exit);
+    chain.commit();
+    let block = chain.encodings().pop().unwrap();
+    subject.announce(LEARNER, chain.tip());
+    subject.exchange(LEARNER, MembershipMessage::Blocks(vec![block]));
+
+    subject.wait(2 * SECOND);
+    assert_eq!(subject.tip(), Some(before));
+    subject.wait(SECOND);
+    assert_eq!(subject.tip(), Some(chain.tip()));
 }

@@ -1,28 +1,33 @@
-//! Hand-made ledgers, and one bot whose peers the test plays. Both use real signatures and
-//! involve no randomness, so that they can produce test vectors.
+//! Hand-made ledgers. They use real signatures and involve no randomness, so that they can produce
+//! test vectors.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
+use interbot::crypto::{RustCrypto, Signer};
 use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement, VoteKind,
 };
 use interbot::internal::protocol::membership::*;
-use interbot::internal::storage;
-use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
 use interbot::membership::*;
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot::{BotId, Identity, UnixMillis};
+
+use super::harness::DAY;
 
 /// The wall-clock time at which a [`Subject`] starts.
 pub(super) const START: UnixMillis = UnixMillis(1_800_000_000_000);
-const AT_START: Now = Now {
-    instant: Instant::ZERO,
-    wall: START,
-};
+
+/// The default voting period.
+pub(super) const PERIOD: Duration = DAY.saturating_mul(7);
+
+// The keys of `every_role` besides the voters 0 to 4.
+pub(super) const LEARNER: usize = 5;
+pub(super) const READER: usize = 6;
+pub(super) const FORMER_MEMBER: usize = 7;
+pub(super) const NOMINEE: usize = 8;
+pub(super) const STRANGER: usize = 10;
 
 /// The seeds and identities of the test keys, in key order.
 pub(super) static KEYS: LazyLock<Vec<([u8; 32], Identity)>> = LazyLock::new(|| {
@@ -32,6 +37,11 @@ pub(super) static KEYS: LazyLock<Vec<([u8; 32], Identity)>> = LazyLock::new(|| {
     keys.sort_by_key(|(_, identity)| identity.id());
     keys
 });
+
+/// Returns the wall-clock time `duration` after the start.
+pub(super) fn wall_after(duration: Duration) -> UnixMillis {
+    UnixMillis(START.0 + duration.as_millis() as u64)
+}
 
 /// Returns the key with this number. Keys are numbered in key order.
 pub(super) fn key(number: usize) -> BotId {
@@ -62,6 +72,10 @@ pub(super) fn remove(subject: usize, cutoff: u64) -> Change {
     }
 }
 
+pub(super) fn admit(subject: usize) -> Change {
+    set_role(subject, MemberRole::Learner, "")
+}
+
 /// Returns the signatures of `message` by the voters of `state` with these indices.
 pub(super) fn signatures(
     state: &MembershipState,
@@ -75,6 +89,26 @@ pub(super) fn signatures(
         )
     };
     QuorumSignatures(indices.into_iter().map(sign).collect())
+}
+
+/// Returns a community of five voters without blocks. Its quorum is four, and key 1 leads next.
+pub(super) fn founders() -> Chain {
+    static CHAIN: LazyLock<Chain> = LazyLock::new(|| Chain::new(5, Rules::default()));
+    CHAIN.clone()
+}
+
+/// Returns a community with a key of each standing. Block 4 removes the former member, and block 5
+/// proposes the nominee's admission.
+pub(super) fn every_role() -> Chain {
+    static CHAIN: LazyLock<Chain> = LazyLock::new(|| {
+        founders()
+            .with_decision(admit(LEARNER))
+            .with_decision(set_role(READER, MemberRole::Reader, ""))
+            .with_decision(admit(FORMER_MEMBER))
+            .with_decision(remove(FORMER_MEMBER, 0))
+            .with_proposal(4, admit(NOMINEE))
+    });
+    CHAIN.clone()
 }
 
 /// A ledger with a next block under construction. The methods that are named after a transaction
@@ -433,302 +467,52 @@ impl Chain {
         items.extend(attestation.map(|item| ("attestation", item)));
         items
     }
-}
 
-/// The storage items of a bot.
-pub(super) type Storage = BTreeMap<Bytes, Bytes>;
-
-/// Applies a write to `storage`. An empty value deletes the key.
-pub(super) fn apply_write(storage: &mut Storage, (key, value): &(Bytes, Bytes)) {
-    if value.is_empty() {
-        storage.remove(key);
-    } else {
-        storage.insert(key.clone(), value.clone());
-    }
-}
-
-fn start_machine(
-    bootstrap: Bootstrap,
-    local: usize,
-    storage: &Storage,
-) -> Result<(Membership, Vec<String>), RestoreError> {
-    let crypto: Arc<dyn CryptoProvider> = Arc::new(RustCrypto);
-    Membership::start(
-        AT_START,
-        bootstrap,
-        &KEYS[local].1,
-        &crypto,
-        storage.clone(),
-    )
-}
-
-/// The bot under test. Its writes are durable at once, and its link with the key number i has the
-/// id i.
-pub(super) struct Subject {
-    pub(super) machine: Membership,
-    pub(super) now: Now,
-    community: CommunityId,
-    local: usize,
-    pub(super) storage: Storage,
-    pub(super) writes: Vec<(Bytes, Bytes)>,
-    pub(super) events: Vec<MembershipEvent>,
-    /// The messages that the bot has sent, each with the key number of its receiver.
-    pub(super) sent: Vec<(usize, MembershipMessage)>,
-    /// The consensus messages that the bot has signed, according to its write-ahead log.
-    pub(super) signed: Vec<ConsensusMessage>,
-}
-
-impl Subject {
-    /// Starts the state machine of the key `local` without running it.
-    pub(super) fn boot(
-        genesis: &Genesis,
-        local: usize,
-        storage: &Storage,
-    ) -> Result<(Membership, Vec<String>), RestoreError> {
-        start_machine(
-            Bootstrap::Genesis(Box::new(genesis.clone())),
-            local,
-            storage,
-        )
+    pub(super) fn tip(&self) -> Checkpoint {
+        self.ledger.tip()
     }
 
-    /// Starts the key `local` without links.
-    pub(super) fn open(
-        bootstrap: Bootstrap,
-        local: usize,
-        storage: Storage,
-    ) -> Result<Self, RestoreError> {
-        let community = bootstrap.community();
-        let (machine, _) = start_machine(bootstrap, local, &storage)?;
-        let mut subject = Self {
-            machine,
-            now: AT_START,
-            community,
-            local,
-            storage,
-            writes: Vec::new(),
-            events: Vec::new(),
-            sent: Vec::new(),
-            signed: Vec::new(),
-        };
-        subject.drain();
-        Ok(subject)
+    /// Appends a block that opens a proposal.
+    pub(super) fn with_proposal(mut self, author: usize, change: Change) -> Self {
+        self.propose(author, change);
+        self.commit();
+        self
     }
 
-    /// Starts the key `local` from `storage`, linked with all other members and ready to sign.
-    pub(super) fn start(genesis: &Genesis, local: usize, storage: Storage) -> Self {
-        let bootstrap = Bootstrap::Genesis(Box::new(genesis.clone()));
-        let mut subject = Self::open(bootstrap, local, storage).expect("intact storage");
-        subject.link_members();
-        subject
+    /// Appends a block in which the keys 0 to 3 pass `change`.
+    pub(super) fn with_decision(mut self, change: Change) -> Self {
+        self.approve(&[0, 1, 2, 3], change);
+        self.commit();
+        self
     }
 
-    /// Starts the key `local` with the ledger of `chain`, which has no recovery block.
-    pub(super) fn new(chain: &Chain, local: usize) -> Self {
-        let mut subject = Self::start(chain.ledger.genesis(), local, Storage::new());
-        for committed in chain.ledger.blocks_after(0) {
-            subject
-                .supply_block(committed.encoded())
-                .expect("a valid block");
-        }
-        subject.link_members();
-        subject
+    /// Appends a block that ends the voting period of the newest proposal.
+    pub(super) fn with_period_over(mut self) -> Self {
+        let newest = self.draft.proposals().last().expect("an open proposal").id;
+        self.end_period(newest);
+        self.commit();
+        self
     }
 
-    /// Starts another process of this bot from `storage`, without links.
-    pub(super) fn reopen(&self, storage: Storage) -> Self {
-        Self::open(Bootstrap::Storage(self.community), self.local, storage).expect("intact storage")
+    /// Appends a recovery block that key 0 has signed.
+    pub(super) fn with_recovery(mut self, voters: &[usize]) -> Self {
+        self.append(self.recovery(voters));
+        self
     }
 
-    /// Loses everything but the storage, and starts again without links.
-    pub(super) fn crash(&mut self) {
-        *self = self.reopen(self.storage.clone());
+    /// Returns the encoded genesis and blocks, indexed by height.
+    pub(super) fn encodings(&self) -> Vec<Bytes> {
+        let blocks = self.ledger.blocks_after(0).map(Codec::encoded);
+        let genesis = self.ledger.genesis().encoded();
+        [genesis]
+            .into_iter()
+            .chain(blocks)
+            .map(Bytes::from)
+            .collect()
     }
 
-    pub(super) fn restart(&mut self) {
-        self.crash();
-        self.link_members();
-    }
-
-    pub(super) fn ledger(&self) -> &Ledger {
-        self.machine.ledger().expect("a founder has a ledger")
-    }
-
-    /// Returns the key number of the member from which items and blocks arrive.
-    pub(super) fn peer(&self) -> usize {
-        usize::from(self.local == 0)
-    }
-
-    /// Opens a new link with every other member, each of which has nothing to offer.
-    pub(super) fn link_members(&mut self) {
-        let members: Vec<usize> = self
-            .ledger()
-            .state()
-            .members()
-            .map(|(key, _)| number_of(&key))
-            .collect();
-        let local = self.local;
-        for peer in members.into_iter().filter(|peer| *peer != local) {
-            self.link(peer, LinkAccess::Member);
-            self.announce(peer, self.ledger().tip());
-            self.receive(
-                peer,
-                MembershipMessage::Have {
-                    lane: GossipLane::Consensus,
-                    ids: Vec::new(),
-                    is_complete: true,
-                },
-            )
-            .expect("an empty offer is valid");
-        }
-    }
-
-    /// Replaces any link with `peer` by a new one.
-    pub(super) fn link(&mut self, peer: usize, access: LinkAccess) {
-        let link = LinkId(peer as u64);
-        self.machine.handle_link_down(self.now, link);
-        self.machine
-            .handle_link_up(self.now, link, key(peer), access);
-        self.drain();
-    }
-
-    pub(super) fn receive(
-        &mut self,
-        peer: usize,
-        message: MembershipMessage,
-    ) -> Result<(), MembershipViolation> {
-        let result = self
-            .machine
-            .handle_message(self.now, LinkId(peer as u64), message);
-        self.drain();
-        result
-    }
-
-    pub(super) fn announce(&mut self, peer: usize, tip: Checkpoint) {
-        self.receive(
-            peer,
-            MembershipMessage::Status {
-                tip,
-                round: 0,
-                resend: false,
-            },
-        )
-        .expect("any status is valid");
-    }
-
-    /// Offers the encoded `item`, which may be malformed, and delivers it on request. Panics if the
-    /// bot does not request it. After a violation, the link is replaced.
-    pub(super) fn offer(&mut self, item: Vec<u8>) -> Result<(), MembershipViolation> {
-        let (id, lane) = GossipItem::decode_exact(&item)
-            .map_or((ItemId([0; 24]), GossipLane::Mempool), |item| {
-                (item.id(), item.lane())
-            });
-        let peer = self.peer();
-        self.announce(peer, self.ledger().tip());
-        self.receive(
-            peer,
-            MembershipMessage::Have {
-                lane,
-                ids: vec![id],
-                is_complete: true,
-            },
-        )?;
-        assert!(
-            self.sent
-                .contains(&(peer, MembershipMessage::Want(vec![id]))),
-            "the bot already has the item"
-        );
-        self.sent
-            .retain(|(_, message)| !matches!(message, MembershipMessage::Want(_)));
-        let result = self.receive(
-            peer,
-            MembershipMessage::Items {
-                answered: 1,
-                items: vec![item.into()],
-            },
-        );
-        result.inspect_err(|_| self.link(peer, LinkAccess::Member))
-    }
-
-    /// Claims a longer ledger on a new link, and responds to the request with the encoded `block`.
-    pub(super) fn supply_block(&mut self, block: Vec<u8>) -> Result<(), MembershipViolation> {
-        self.supply_blocks(vec![block])
-    }
-
-    pub(super) fn supply_blocks(
-        &mut self,
-        blocks: Vec<Vec<u8>>,
-    ) -> Result<(), MembershipViolation> {
-        let (peer, height) = (
-            self.peer(),
-            self.ledger().tip().height + blocks.len() as u64,
-        );
-        let id = CommittedBlock::decode_exact(blocks.last().expect("a block"))
-            .map_or(BlockId([0; 32]), |committed| committed.block.id());
-        self.link(peer, LinkAccess::Member);
-        self.announce(peer, Checkpoint { height, id });
-        let blocks = blocks.into_iter().map(Bytes::from).collect();
-        self.receive(peer, MembershipMessage::Blocks(blocks))
-    }
-
-    /// Returns the ids of all items that the bot offers on a new link.
-    pub(super) fn inventory(&mut self) -> Vec<ItemId> {
-        let peer = self.peer();
-        self.link(peer, LinkAccess::Member);
-        self.sent.clear();
-        self.announce(peer, self.ledger().tip());
-        self.wait(Duration::from_millis(100));
-        let offers = self.sent.iter().filter_map(|sent| match sent {
-            (to, MembershipMessage::Have { ids, .. }) if *to == peer => Some(ids),
-            _ => None,
-        });
-        offers.flatten().copied().collect()
-    }
-
-    /// Lets `duration` pass on the monotonic clock.
-    pub(super) fn wait(&mut self, duration: Duration) {
-        let end = self.now.instant + duration;
-        while let Some(at) = self.machine.wake_at().filter(|at| *at <= end) {
-            self.now.instant = at.max(self.now.instant);
-            self.machine.handle_timeout(self.now);
-            self.drain();
-        }
-        self.now.instant = end;
-    }
-
-    /// Executes the actions of the state machine.
-    pub(super) fn drain(&mut self) {
-        while let Some(action) = self.machine.poll() {
-            match action {
-                MembershipAction::Persist {
-                    write,
-                    key: name,
-                    value,
-                } => {
-                    if name.starts_with(b"membership/log/") && !value.is_empty() {
-                        let body = storage::decode_item(&key(self.local), &name, &value)
-                            .expect("an intact item");
-                        let (_, mut messages) =
-                            <(BlockId, Vec<ConsensusMessage>)>::decode_exact(&body)
-                                .expect("a log entry");
-                        self.signed.extend(messages.pop());
-                    }
-                    let entry = (name, value);
-                    apply_write(&mut self.storage, &entry);
-                    self.writes.push(entry);
-                    self.machine.handle_persisted(self.now, write);
-                }
-                MembershipAction::HasMessages(link) => {
-                    while let Some(message) = self.machine.next_message(link) {
-                        self.sent.push((link.0 as usize, message));
-                    }
-                }
-                MembershipAction::Notify(event) => self.events.push(event),
-                MembershipAction::LedgerChanged
-                | MembershipAction::Connect { .. }
-                | MembershipAction::Release
-                | MembershipAction::Close(_) => {}
-            }
-        }
+    /// Returns a valid proposal by `author` as an item.
+    pub(super) fn operation_item(&self, author: usize) -> GossipItem {
+        GossipItem::Operation(self.sign_propose(author, admit(STRANGER), ""))
     }
 }

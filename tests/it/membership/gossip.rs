@@ -1,25 +1,15 @@
-//! The mempool and its gossip, with honest, withholding and flooding peers (rules M-27 and M-34 to
-//! M-38).
+//! The gossip of items, with honest, withholding and flooding peers (rules M-35 to M-38 and M-46).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
+use std::slice;
 
-use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
-use interbot::internal::protocol::membership::{
-    Attestation, GossipItem, GossipLane, ItemId, MembershipMessage, MembershipViolation,
-    OFFER_WINDOW, Operation, SignedOperation,
-};
-use interbot::internal::wire::Codec;
-use interbot::membership::{BlockId, Choice, InvalidTransaction};
-use sha2::{Digest, Sha256};
-
-use super::harness::{Community, MINUTE, SECOND, Simulation, admission, proposal_item, vote_item};
+use super::*;
 
 /// Returns a community of four in which bot 0 runs and all others are scripted.
-fn lone_bot() -> Community {
+pub(super) fn lone_bot() -> Community {
     let mut community = Community::new(4, 1);
     for bot in 1..4 {
         community.take_over(bot);
@@ -29,7 +19,7 @@ fn lone_bot() -> Community {
 }
 
 /// Returns a proposal by `author` that is valid at the tip of bot 0.
-fn operation(community: &Community, author: usize, number: usize) -> SignedOperation {
+pub(super) fn operation(community: &Community, author: usize, number: usize) -> SignedOperation {
     let operation = Operation::Propose {
         stamp: 0,
         change: admission(number),
@@ -253,120 +243,119 @@ fn second_request_before_the_response_closes_the_link() {
 }
 
 #[test]
-fn invalid_transaction_closes_the_link() {
-    let mut community = Community::new(4, 1);
-    let proposal = community.propose(0, admission(1));
-    community.run_for(SECOND);
-    for bot in 1..4 {
-        community.take_over(bot);
-    }
-    community.run_for(SECOND);
-    let outsider = community.add_bot();
-    let state = community.state(0).clone();
-    let forged = SignedOperation {
-        author: community.id(2),
-        ..operation(&community, 1, 0)
-    };
+fn message_on_the_wrong_kind_of_link_is_a_violation() {
+    let mut subject = Subject::new(&founders(), 0);
+    subject.link(2, LinkAccess::Restricted);
+    subject.machine.restrict_link(subject.now, LinkId(3));
+    subject.unlink(4);
 
-    let attestation = |claimed, signer: usize| {
-        GossipItem::Attestation(Attestation {
-            signer: community.id(claimed),
-            proposal,
-            signature: community.bots[signer]
-                .signer
-                .sign(&Attestation::signed_bytes(state.branch(), proposal)),
-        })
-    };
-    let cases = [
+    assert_eq!(subject.receive(1, join(1)), UNEXPECTED);
+    assert_eq!(subject.receive(4, status(founders().tip(), 0)), UNEXPECTED);
+    for peer in [2, 3] {
+        for message in [have(&[]), MembershipMessage::Want(vec![ItemId([0; 24])])] {
+            assert_eq!(subject.receive(peer, message), UNEXPECTED);
+        }
+    }
+}
+
+#[test]
+fn response_to_a_request_that_is_still_queued_is_a_violation() {
+    let items = [founders().operation_item(1)];
+    for (cause, response) in [
+        (have(&items), response_with(&items)),
         (
-            GossipItem::Operation(forged),
-            MembershipViolation::InvalidSignature,
+            status(every_role().tip(), 0),
+            MembershipMessage::Blocks(Vec::new()),
         ),
-        (
-            GossipItem::Operation(operation(&community, outsider, 0)),
-            InvalidTransaction::NotAMember.into(),
-        ),
-        (
-            attestation(outsider, outsider),
-            InvalidTransaction::NotAVoter.into(),
-        ),
-    ];
-    for (item, violation) in cases {
-        community.link(1, 0);
-        community.offer(1, 0, [item]);
-        community.run_for(SECOND);
+    ] {
+        let mut subject = Subject::new(&founders(), 0);
+        subject
+            .machine
+            .handle_message(subject.now, LinkId(1), cause)
+            .unwrap();
+        assert_eq!(subject.receive(1, response), UNEXPECTED);
+    }
+}
+
+#[test]
+fn response_covers_only_requested_ids_and_has_only_their_items() {
+    let offered = [1, 2].map(|author| founders().operation_item(author));
+    for (answered, expected) in [(1, UNEXPECTED), (2, Ok(())), (3, UNEXPECTED)] {
+        let mut subject = Subject::new(&founders(), 0);
+        subject.exchange(1, have(&offered));
+
+        let items = vec![offered[1].encoded().into()];
         assert_eq!(
-            std::mem::take(&mut community.violations),
-            [(1, 0, violation)]
+            subject.receive(1, MembershipMessage::Items { answered, items }),
+            expected
         );
     }
 }
 
 #[test]
-fn only_a_higher_revision_replaces_a_pending_vote() {
-    let mut community = Community::new(4, 1);
-    let proposal = community.propose(0, admission(0));
-    community.run_for(SECOND);
-    community.take_over(1);
-    // Bot 3 leads the next height.
-    let votes = [(Choice::Yes, 1), (Choice::No, 2), (Choice::Yes, 2)].map(|(choice, revision)| {
-        let vote = Operation::Vote {
-            proposal,
-            choice,
-            revision,
+fn id_that_is_offered_twice_is_requested_once() {
+    let item = founders().operation_item(1);
+    let mut subject = Subject::new(&founders(), 0);
+
+    let requests = subject.exchange(1, have(&[item.clone(), item.clone()]));
+    assert_eq!(requests, [MembershipMessage::Want(vec![item.id()])]);
+
+    let items = Vec::new();
+    assert_eq!(
+        subject.exchange(1, MembershipMessage::Items { answered: 1, items }),
+        []
+    );
+}
+
+#[test]
+fn item_of_a_peer_that_has_moved_to_another_tip_is_ignored() {
+    let items = [founders().operation_item(1)];
+    let mut subject = Subject::new(&founders(), 0);
+    subject.exchange(1, have(&items));
+
+    subject.announce(1, every_role().tip());
+    subject.exchange(1, response_with(&items));
+
+    assert_eq!(subject.inventory(), []);
+}
+
+#[test]
+fn removed_peer_gets_no_item_even_before_its_link_is_restricted() {
+    let chain = founders().with_decision(remove(4, 0));
+    let items = [chain.operation_item(1)];
+    let mut subject = Subject::new(&founders(), 0);
+    subject.catch_up(&chain);
+    subject.deliver(&items);
+
+    let request = MembershipMessage::Want(vec![items[0].id()]);
+    assert_eq!(
+        subject.exchange(3, request.clone()),
+        [response_with(&items)]
+    );
+    assert_eq!(subject.exchange(4, request), []);
+}
+
+#[test]
+fn request_has_at_most_256_ids_and_a_response_at_most_16_kib() {
+    let item = founders().operation_item(1);
+    let mut subject = Subject::new(&founders(), 0);
+    subject.deliver(slice::from_ref(&item));
+    let response = subject.exchange(1, MembershipMessage::Want(vec![item.id(); 256]));
+    let fitting = 16 * 1024 / item.encoded().len();
+    assert_eq!(response, [response_with(&vec![item; fitting])]);
+
+    for batch in 0..2 {
+        let id = |number| ItemId(std::array::from_fn(|index| [batch, number][index % 2]));
+        let offer = MembershipMessage::Have {
+            lane: GossipLane::Mempool,
+            ids: (0..=255).map(id).collect(),
+            is_complete: true,
         };
-        GossipItem::Operation(community.sign_operation(1, community.state(0), vote))
-    });
-    let [first, second, rival] = votes;
-    assert_eq!(second.id(), rival.id());
-    community.offer(1, 3, [first, second]);
-    community.run_for(MINUTE);
-    let vote = community
-        .state(0)
-        .proposal(1)
-        .map(|open| open.votes[&community.id(1)]);
-    assert_eq!(
-        vote.map(|vote| (vote.choice, vote.revision)),
-        Some((Choice::No, 2))
-    );
-    assert_eq!(community.height(0), 3);
-}
-
-/// The test vectors cannot cover these ids, because neither operation is valid at a genesis.
-#[test]
-fn ids_of_vote_and_withdrawal_match_the_specification() {
-    let mut community = Community::new(4, 1);
-    let proposal = community.propose(0, admission(0));
-    let (choice, revision) = (Choice::No, 3);
-    let vote = Operation::Vote {
-        proposal,
-        choice,
-        revision,
-    };
-    for (operation, tag, revision) in [(vote, 1, 3), (Operation::Withdraw { proposal }, 2, 0)] {
-        let signed = community.sign_operation(0, community.state(0), operation);
-        let hash = Sha256::new()
-            .chain_update("interbot operation id 1\0")
-            .chain_update(signed.author.as_bytes())
-            .chain_update([tag, 0, 0, 0, 0, 0, 0, 0, 1, revision])
-            .finalize();
-        assert_eq!(GossipItem::Operation(signed).id().0, hash[..24]);
+        subject.exchange(1, offer);
     }
-}
-
-#[test]
-fn transaction_outlives_its_author_in_the_mempools() {
-    let mut community = Community::new(4, 1);
-    community.partition(&[0, 3], &[1, 2]);
-    community.submit(3, admission(0));
-    community.run_for(SECOND);
-    community.crash(3);
-    community.heal();
-    community.reach(1, 10 * SECOND);
-    assert_eq!(
-        community.state(2).proposal(1).map(|open| open.author),
-        Some(community.id(3))
-    );
+    let items = Vec::new();
+    let next = subject.exchange(1, MembershipMessage::Items { answered: 1, items });
+    assert!(matches!(&next[..], [MembershipMessage::Want(ids)] if ids.len() == 256));
 }
 
 /// Makes bot 1 use its whole credit in `lane` for an offer to bot 0 of ids that belong to no item.

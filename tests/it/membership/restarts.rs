@@ -1,17 +1,11 @@
-//! Crashes and restored backups: the write-ahead log, resuming, and the check at startup (rules
-//! M-31 to M-33).
+//! Crashes and restored backups: the write-ahead log, and what a bot remembers after a crash
+//! between two writes (rules M-31 to M-33, M-49, M-50 and M-55).
 //!
 //! The harness fails a test as soon as an honest bot equivocates or sends an unlogged message.
 
-use interbot::internal::protocol::membership::GossipItem;
-use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, Statement};
-use interbot::membership::Rules;
 
-use super::harness::{
-    Community, DAY, ItemFilter, LOG_PREFIX, MINUTE, SECOND, Simulation, admission, has_proposal,
-    proposal_item, vote_item,
-};
+use super::*;
 
 /// Returns a filter that keeps peers from returning the votes of the founder `bot` to it.
 fn without_own_votes(bot: usize) -> ItemFilter {
@@ -24,7 +18,7 @@ fn without_own_votes(bot: usize) -> ItemFilter {
 }
 
 /// Restarts `bots` at once, so that none of them keeps the mempool.
-fn restart_together(community: &mut Community, bots: &[usize]) {
+pub(super) fn restart_together(community: &mut Community, bots: &[usize]) {
     for &bot in bots {
         community.crash(bot);
     }
@@ -231,38 +225,6 @@ fn corrupted_log_entry_is_supplied_by_peers() {
 }
 
 #[test]
-fn restart_with_all_voters_linked_signs_at_once() {
-    let mut community = Community::new(4, 1);
-    let parent = community.ledger(0).tip();
-    community.restart(1);
-    community.submit(0, admission(0));
-    community.reach(1, SECOND);
-    assert_eq!(community.statements_of(1, parent).len(), 3);
-}
-
-#[test]
-fn restart_with_a_voter_missing_signs_after_five_seconds() {
-    let mut community = Community::new(4, 1);
-    community.crash(3);
-    community.restart(1);
-    community.submit(0, admission(0));
-    community.run_for(5 * SECOND);
-    assert_eq!(community.last_round(1), None);
-    community.reach(1, 2 * SECOND);
-}
-
-#[test]
-fn restart_without_a_quorum_signs_nothing() {
-    let mut community = Community::stopped(4, Rules::default(), 1);
-    restart_together(&mut community, &[0, 1]);
-    community.submit(0, admission(0));
-    community.run_for(DAY);
-    assert!(community.statements.is_empty());
-    community.restart(2);
-    community.reach(2, 15 * SECOND);
-}
-
-#[test]
 fn restart_that_loses_the_only_transaction_ends_the_rounds() {
     let mut community = Community::new(4, 1);
     community.filter = Some(Box::new(|_, _, item| !has_proposal(item)));
@@ -295,15 +257,160 @@ fn laggard_without_a_transaction_reaches_a_proposal_in_a_later_round() {
     community.reach(1, MINUTE);
 }
 
+/// Runs `input`, and returns the bot as it restarts after each of the resulting writes.
+fn after_each_write(mut subject: Subject, input: impl FnOnce(&mut Subject)) -> Vec<Subject> {
+    let mut storage = subject.storage.clone();
+    subject.writes.clear();
+    input(&mut subject);
+    assert!(subject.writes.len() > 1);
+
+    let restart = |write| {
+        apply_write(&mut storage, write);
+        subject.reopen(storage.clone())
+    };
+    subject.writes.iter().map(restart).collect()
+}
+
+fn stored_keys(subject: &Subject, prefix: &str) -> Vec<Bytes> {
+    let keys = subject.storage.keys();
+    keys.filter(|key| key.starts_with(prefix.as_bytes()))
+        .cloned()
+        .collect()
+}
+
 #[test]
-fn restart_counts_voters_with_recent_heads_as_reachable() {
-    let mut community = Community::stopped(4, Rules::default(), 1);
-    community.start_all();
-    community.link(0, 1);
-    community.submit(0, admission(0));
-    community.run_for(MINUTE);
-    assert_eq!(community.last_round(1), None);
-    community.set_present(1, [2]);
-    community.run_for(6 * SECOND);
-    assert_eq!(community.last_round(1), Some(0));
+fn block_ends_its_submission_and_its_log_wherever_the_bot_crashes() {
+    let next = founders().with_proposal(1, admit(STRANGER));
+    let vote = Operation::Vote {
+        proposal: next.open_proposal().unwrap(),
+        choice: Choice::Yes,
+        revision: 1,
+    };
+    let vote = GossipItem::Operation(next.sign(1, vote));
+    let mut subject = Subject::new(&founders(), 1);
+    subject.propose(admit(STRANGER));
+    assert_eq!(stored_keys(&subject, "membership/log/").len(), 2);
+
+    for mut restarted in after_each_write(subject, |subject| subject.catch_up(&next)) {
+        assert_eq!(restarted.inventory(), [vote.id()]);
+        assert_eq!(stored_keys(&restarted, "membership/log/").len(), 0);
+    }
+}
+
+#[test]
+fn events_of_a_block_are_not_repeated_once_all_its_writes_are_durable() {
+    assert_eq!(Subject::starting(&every_role(), 0).events, []);
+}
+
+#[test]
+fn recovery_takes_effect_entirely_or_not_at_all() {
+    let old = Chain::with_open_proposal();
+    // The first recovery discards the old proposal, so that its number is used again.
+    for (base, is_ambiguous) in [(founders(), true), (old.clone(), false)] {
+        let height = base.tip().height;
+        let new = base.with_recovery(&[0, 1, 2, 3, 4]);
+        let continued = new.clone().with_proposal(1, admit(NOMINEE));
+        let mut subject = Subject::new(&old, 0);
+        subject.propose(admit(STRANGER));
+
+        let restarts = after_each_write(subject, |subject| subject.recover(height));
+        for (index, mut restarted) in restarts.into_iter().enumerate() {
+            // The anchor is written after the local state and the recovery block.
+            let is_adopted = index >= 2;
+            let tip = if is_adopted { new.tip() } else { old.tip() };
+            assert_eq!(restarted.tip(), Some(tip));
+            assert_eq!(
+                restarted.health().pending_submissions,
+                usize::from(!is_adopted)
+            );
+            assert_eq!(
+                stored_keys(&restarted, "membership/block/").len() as u64,
+                tip.height
+            );
+
+            if is_adopted {
+                restarted.catch_up(&continued);
+                let number = continued.open_proposal().unwrap().number;
+                assert_eq!(
+                    restarted.machine.find_proposal(number).is_err(),
+                    is_ambiguous
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn recovery_deletes_the_blocks_that_it_discards() {
+    let mut subject = Subject::new(&every_role(), 0);
+    subject.recover(1);
+    assert_eq!(stored_keys(&subject, "membership/block/").len(), 2);
+}
+
+/// Returns a community of the voter 1 and the learner 0.
+fn sole_voter() -> Chain {
+    let mut chain = Chain::new(2, Rules::default());
+    chain.leave(0, Departure::Resign);
+    chain.commit();
+    chain
+}
+
+#[test]
+fn sole_voter_that_rejoins_has_either_no_ledger_or_all_of_it_and_is_paused() {
+    let chain = sole_voter();
+    let subject = Subject::invited(&chain, 1, Storage::new());
+
+    let restarts = after_each_write(subject, |subject| subject.download(&chain));
+
+    let mut states: Vec<_> = restarts
+        .iter()
+        .map(|it| (it.tip(), it.machine.is_paused()))
+        .collect();
+    states.dedup();
+    assert_eq!(states, [(None, false), (Some(chain.tip()), true)]);
+}
+
+#[test]
+fn end_of_a_pause_survives_a_crash() {
+    let resume: fn(&mut Subject) = |subject| subject.machine.resume(subject.now);
+    for end_pause in [resume, Subject::link_members] {
+        let mut subject = Subject::invited(&sole_voter(), 1, Storage::new());
+        subject.download(&sole_voter());
+        assert!(subject.machine.is_paused());
+
+        end_pause(&mut subject);
+        subject.drain();
+        subject.crash();
+
+        assert!(!subject.machine.is_paused());
+    }
+}
+
+#[test]
+fn log_keeps_the_polka_behind_a_precommit() {
+    let block = founders().block_by(1);
+    let polka = [founders().polka_item(0, &[1, 2, 3, 4], &block)];
+    let mut subject = Subject::new(&founders(), 0);
+    subject.deliver(&polka);
+
+    subject.crash();
+
+    assert!(subject.holds(&founders().vote_item(Precommit, 0, 0, Some(&block))));
+    assert!(subject.holds(&polka[0]));
+}
+
+#[test]
+fn gap_in_the_log_does_not_cause_an_entry_to_be_overwritten() {
+    let mut subject = Subject::new(&founders(), 1);
+    subject.propose(admit(STRANGER));
+    let prevote = GossipItem::Consensus(subject.signed[1].clone());
+    let first_entry = stored_keys(&subject, "membership/log/").remove(0);
+    subject.storage.insert(first_entry, "damaged".into());
+    subject.restart();
+
+    subject.deliver(&[0, 2, 3, 4].map(|voter| founders().vote_item(Prevote, 0, voter, None)));
+    subject.crash();
+
+    assert!(subject.holds(&prevote));
+    assert!(subject.holds(&founders().vote_item(Precommit, 0, 1, None)));
 }

@@ -9,8 +9,10 @@ use interbot::membership::*;
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};
 
-use super::super::fixture::{Chain, KEYS, Subject, key, remove};
+use super::super::fixture::{Chain, KEYS, key, remove};
+use super::super::subject::Subject;
 use super::{mixed_order_key, padded};
+use Name::{A, B, C};
 
 fn gossip() -> Value {
     let chain = Chain::with_open_proposal();
@@ -158,8 +160,6 @@ enum Name {
     B,
     C,
 }
-
-use Name::{A, B, C};
 
 impl Trace {
     fn record(name: &str, voters: usize, local: usize, script: fn(&mut Self)) -> Value {

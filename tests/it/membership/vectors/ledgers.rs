@@ -15,9 +15,8 @@ use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::super::fixture::{
-    Chain, KEYS, Subject, key, number_of, remove, set_role, signatures, signer,
-};
+use super::super::fixture::{Chain, KEYS, key, number_of, remove, set_role, signatures, signer};
+use super::super::subject::Subject;
 use super::{mixed_order_key, padded};
 
 /// Returns the default rules after `edit`.

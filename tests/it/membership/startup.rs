@@ -1,5 +1,6 @@
-//! When a bot must not sign (M-29 and M-31 to M-33).
+//! When a bot that is starting or outdated must not sign (M-29 and M-31 to M-33).
 
+use super::restarts::restart_together;
 use super::*;
 
 /// Returns the leader of the first round, which proposes a block as soon as its startup ends.
@@ -216,4 +217,49 @@ fn vote_that_becomes_durable_after_its_height_is_discarded() {
 
     assert_eq!(subject.signed.len(), 1);
     assert_eq!(subject.inventory(), []);
+}
+
+#[test]
+fn restart_with_all_voters_linked_signs_at_once() {
+    let mut community = Community::new(4, 1);
+    let parent = community.ledger(0).tip();
+    community.restart(1);
+    community.submit(0, admission(0));
+    community.reach(1, SECOND);
+    assert_eq!(community.statements_of(1, parent).len(), 3);
+}
+
+#[test]
+fn restart_with_a_voter_missing_signs_after_five_seconds() {
+    let mut community = Community::new(4, 1);
+    community.crash(3);
+    community.restart(1);
+    community.submit(0, admission(0));
+    community.run_for(5 * SECOND);
+    assert_eq!(community.last_round(1), None);
+    community.reach(1, 2 * SECOND);
+}
+
+#[test]
+fn restart_without_a_quorum_signs_nothing() {
+    let mut community = Community::stopped(4, Rules::default(), 1);
+    restart_together(&mut community, &[0, 1]);
+    community.submit(0, admission(0));
+    community.run_for(DAY);
+    assert!(community.statements.is_empty());
+    community.restart(2);
+    community.reach(2, 15 * SECOND);
+}
+
+#[test]
+fn restart_counts_voters_with_recent_heads_as_reachable() {
+    let mut community = Community::stopped(4, Rules::default(), 1);
+    community.start_all();
+    community.link(0, 1);
+    community.submit(0, admission(0));
+    community.run_for(MINUTE);
+    assert_eq!(community.last_round(1), None);
+    community.set_present(1, [2]);
+    community.run_for(6 * SECOND);
+    assert_eq!(community.last_round(1), Some(0));
 }

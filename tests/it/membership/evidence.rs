@@ -1,11 +1,17 @@
-//! Who may read the ledger, and what a bot concludes from that of a peer (M-39 and M-44 to M-47).
+//! Evidence against a voter, and what a whole node tells its owner about it (M-45).
 
+use std::sync::Arc;
+
+use bytes::BytesMut;
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::membership::consensus::Statement;
+use interbot::link::{Link, LinkConfig};
+use interbot::{ChannelBinding, Options, Start, api};
 
-use super::super::fixture::signer;
 use super::*;
-use MembershipMessage::{Blocks, GetBlocks};
+use crate::host::{Host, T0};
+use crate::hostile::{ScriptedPeer, exchange};
+use MembershipMessage::Blocks;
 
 /// Lets key 1 claim a fork at height 1, and respond with `block` to the bot's request for it.
 fn show_fork(subject: &mut Subject, block: &CommittedBlock) -> Result<(), MembershipViolation> {
@@ -14,25 +20,6 @@ fn show_fork(subject: &mut Subject, block: &CommittedBlock) -> Result<(), Member
     subject.announce(1, Checkpoint { height: 1, id });
     subject.sent.clear();
     subject.receive(1, Blocks(vec![block.encoded().into()]))
-}
-
-#[test]
-fn blocks_are_served_up_to_a_removal_and_only_for_an_anchor_in_that_part() {
-    let chain = every_role();
-    let at = |height| chain.ledger.checkpoint_at(height).unwrap();
-    let foreign = Chain::with_open_proposal().tip();
-
-    let mut subject = Subject::new(&chain, 0);
-    for (peer, anchor, count) in [
-        (READER, at(5), 6),
-        (READER, foreign, 0),
-        (FORMER_MEMBER, at(4), 5),
-        (FORMER_MEMBER, at(5), 0),
-    ] {
-        subject.link(peer, LinkAccess::Restricted);
-        let response = subject.exchange(peer, GetBlocks { from: 0, anchor });
-        assert_eq!(response, [Blocks(chain.encodings()[..count].to_vec())]);
-    }
 }
 
 #[test]
@@ -138,60 +125,73 @@ fn evidence_needs_two_different_statements_of_its_voter_for_one_step() {
     }
 }
 
-#[test]
-fn peer_that_does_not_supply_its_claimed_blocks_is_unreachable_and_not_asked_again() {
-    let recovered = founders().with_recovery(&[1]);
-    for blocks in [Vec::new(), recovered.encodings().split_off(1)] {
-        let mut subject = Subject::new(&founders(), 0);
-        subject.machine.set_present(subject.now, [key(1)].into());
-        subject.unlink(4);
-        subject.announce(1, recovered.tip());
-        assert!(subject.machine.has_quorum());
-
-        // The first response starts the search for a fork, and the second ends it.
-        subject.exchange(1, Blocks(blocks.clone()));
-        assert_eq!(subject.exchange(1, Blocks(blocks)), []);
-        assert_eq!(subject.exchange(1, status(recovered.tip(), 1)), []);
-        assert!(!subject.machine.has_quorum());
-    }
-}
-
-#[test]
-fn voter_on_a_restricted_link_is_not_reachable() {
-    let mut subject = Subject::new(&founders(), 0);
-    subject.claim(4, founders().tip());
-    assert_eq!(subject.health().unreachable, [key(4)]);
-}
-
-#[test]
-fn block_that_conflicts_with_one_committed_since_the_request_is_no_violation() {
-    let committed = Chain::with_open_proposal();
-    let rival = founders().with_proposal(1, admit(STRANGER));
-    let mut subject = Subject::new(&founders(), 0);
-    subject.claim(2, rival.tip());
-    subject.catch_up(&committed);
-
-    subject.exchange(2, Blocks(rival.encodings().split_off(1)));
-
-    assert_eq!(subject.tip(), Some(committed.tip()));
-    assert_eq!(subject.health().diverged, [key(2)]);
-}
-
-#[test]
-fn response_to_a_request_from_before_a_recovery_is_ignored() {
-    let mut subject = Subject::new(&Chain::with_open_proposal(), 0);
-    subject.announce(1, every_role().tip());
-    subject.recover(0);
-
-    subject.exchange(1, Blocks(Vec::new()));
-
-    assert!(!subject.health().diverged.contains(&key(1)));
-}
-
 /// M-67.4
 #[test]
 fn unreadable_block_of_a_fork_is_no_violation() {
     let mut subject = Subject::new(&every_role(), 0);
     subject.announce(1, Chain::with_open_proposal().tip());
     assert_eq!(subject.exchange(1, Blocks(vec!["version 2".into()])), []);
+}
+
+/// Lets key 1 send `messages` to the node of key 0, and returns the texts of the node's warnings.
+fn warnings_after(messages: &[MembershipMessage]) -> Vec<String> {
+    let genesis = founders().ledger.genesis().clone();
+    let config = Arc::new(LinkConfig::new(&KEYS[1].1, genesis.community()));
+    let mut options = Options::default();
+    options.start = Start::Genesis(Box::new(genesis));
+    let ([seed, ..], _) = KEYS[0];
+    let mut node = Host::start(options, seed, 9);
+
+    let link = Link::dial(config, T0, [1; 32], ChannelBinding::None, key(0)).into();
+    let mut peer = ScriptedPeer {
+        link,
+        id: node.accept(T0),
+    };
+    exchange(&mut node, &mut peer, T0);
+    for message in messages {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes);
+        assert_eq!(peer.link.send(T0, &bytes[..]), Ok(()));
+        assert_eq!(exchange(&mut node, &mut peer, T0).0.reasons(), []);
+    }
+
+    node.request(T0, api::Events::new());
+    let events = node.drain(T0).delivered.into_iter();
+    let texts = events.filter_map(|event| match event {
+        api::Event::Warning(warning) => Some(warning.message),
+        _ => None,
+    });
+    texts.collect()
+}
+
+#[test]
+fn owner_is_warned_of_a_voter_that_equivocates() {
+    let chain = founders();
+    let votes = [1, 2].map(|author| chain.vote_item(Prevote, 0, 2, Some(&chain.block_by(author))));
+    let warnings = warnings_after(&[status(chain.tip(), 0), have(&votes), response_with(&votes)]);
+    assert_eq!(warnings.len(), 1);
+    assert!(warnings[0].contains("two conflicting blocks at height 1"));
+}
+
+#[test]
+fn owner_is_warned_of_each_voter_that_has_signed_both_sides_of_a_fork() {
+    // Signatures for both sides in the same round would be an equivocation.
+    let sides = [(1, 0), (2, 1)].map(|(author, round)| {
+        let mut chain = founders();
+        let block = chain.block_by(author);
+        let precommit = Statement::precommit(round, block.id()).signed_bytes(chain.tip().id);
+        let signatures = signatures(chain.ledger.state(), 0..4, &precommit);
+        let certificate = Some(Certificate { round, signatures });
+        chain.append(CommittedBlock { block, certificate });
+
+        let blocks = chain.encodings().split_off(1);
+        [status(chain.tip(), 0), MembershipMessage::Blocks(blocks)]
+    });
+    let warnings = warnings_after(sides.as_flattened());
+    assert_eq!(warnings.len(), 4);
+    assert!(
+        warnings
+            .iter()
+            .all(|text| text.contains("forked at height 1"))
+    );
 }
