@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bans::CaseMapping;
+use crate::case::CaseMapping;
 use crate::message::Message;
 
 json_types! {

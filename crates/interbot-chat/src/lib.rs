@@ -12,6 +12,7 @@ macro_rules! json_types {
 }
 
 mod bans;
+mod case;
 mod commands;
 mod config;
 mod facts;
@@ -32,9 +33,9 @@ use interbot::api::{Error, ErrorKind};
 use interbot::client::ScanStream;
 
 pub use bans::{
-    Ban, BanRequest, CaseMapping, Endorsement, InvalidMask, MAX_MASK_LEN, Mask, Objection, Scope,
-    ShareReport,
+    Ban, BanRequest, Endorsement, InvalidMask, MAX_MASK_LEN, Mask, Objection, Scope, ShareReport,
 };
+pub use case::CaseMapping;
 pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{
     Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key, RevertReport,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::case::CaseMapping;
+
 /// The maximum length of an output line in bytes. An IRC message has 512, which must also hold the
 /// sender, the target and a nickname.
 pub const MAX_LINE_LEN: usize = 350;
@@ -85,7 +87,7 @@ pub(crate) fn excerpt(text: &str, max_len: usize) -> String {
 
 /// Folds the case of a channel in the same way on all bots, whichever mapping their settings name.
 pub(crate) fn fold_channel(name: &str) -> String {
-    crate::CaseMapping::Rfc1459.fold(name)
+    CaseMapping::Rfc1459.fold(name)
 }
 
 /// Splits off the first word. Both parts are trimmed.

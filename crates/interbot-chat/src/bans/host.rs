@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::glob::{self, CaseMapping};
+use super::glob;
+use crate::case::CaseMapping;
 
 /// Shorter prefixes cover so much of the address space that they count as matching all users.
 const MIN_IPV4_PREFIX: u32 = 8;

@@ -9,8 +9,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::glob::{self, CaseMapping};
+use super::glob;
 use super::host::Host;
+use crate::case::CaseMapping;
 
 /// The maximum length of a [`Mask`] in bytes, also after omitted parts have been completed. Servers
 /// truncate longer masks, which changes the users that they match.

@@ -3,12 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use caseless::Caseless;
 use interbot::data::MAX_KEY_LEN;
 use serde::{Deserialize, Serialize};
-use unicode_normalization::UnicodeNormalization;
 
-use crate::bans::CaseMapping;
+use crate::case::{CaseMapping, fold};
 use crate::text;
 
 /// Separates a channel from a key in the store. No [`Key`] contains two spaces in a row.
@@ -96,14 +94,6 @@ impl KeyScope {
         let key = stored_key.strip_prefix(&self.prefix)?;
         (!key.contains(CHANNEL_SEPARATOR)).then_some(key)
     }
-}
-
-/// Applies Unicode full case folding and normalisation.
-pub(crate) fn fold(text: &str) -> String {
-    if text.is_ascii() {
-        return text.to_ascii_lowercase();
-    }
-    text.nfd().default_case_fold().nfc().collect()
 }
 
 impl FromStr for Key {

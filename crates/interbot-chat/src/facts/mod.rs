@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport};
+pub(crate) use key::KeyScope;
 pub use key::{InvalidKey, Key};
-pub(crate) use key::{KeyScope, fold};
 pub use revert::RevertReport;
 pub(crate) use revert::{Confidence, Revert};
 
+use crate::case::fold;
 use crate::{invalid, text};
 
 pub(crate) const NAMESPACE: &str = "chat-facts";

@@ -10,7 +10,8 @@ use futures_util::TryStreamExt;
 use interbot::UnixMillis;
 use interbot::api::Error;
 
-use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, fold, peek};
+use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, peek};
+use crate::case::fold;
 use crate::text;
 
 /// What [`Facts::revert`] has done with the factoids that the user had changed.

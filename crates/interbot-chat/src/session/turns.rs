@@ -7,8 +7,9 @@ use futures_util::future::{FutureExt, Shared, join, join_all};
 use interbot::client::Bot;
 
 use super::claim::CLAIM_TIMEOUT;
+use crate::case::fold;
 use crate::commands::{Command, Invocation};
-use crate::facts::{Key, fold};
+use crate::facts::Key;
 use crate::message::Message;
 
 /// How long a command waits for those of other users, so that a vandal cannot put off a `lock`.

@@ -13,8 +13,9 @@ use interbot::api::{Error, MemberStatus};
 use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, ERROR_DELAY, HEAD_START, MessageTask, Stage, Task};
 use super::turns::Turn;
+use crate::case::fold;
 use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
-use crate::facts::{Confidence, Fact, FactVersion, Key, Revert, fold};
+use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
 use crate::message::Message;
 
 /// The head start of each [`Rank`] over the next. Three of these are shorter than the delay of an
