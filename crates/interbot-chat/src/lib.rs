@@ -18,6 +18,7 @@ mod config;
 mod facts;
 pub mod import;
 mod karma;
+mod mask;
 mod message;
 mod migration;
 mod rate;
@@ -32,15 +33,14 @@ use futures_util::{Stream, StreamExt};
 use interbot::api::{Error, ErrorKind};
 use interbot::client::ScanStream;
 
-pub use bans::{
-    Ban, BanRequest, Endorsement, InvalidMask, MAX_MASK_LEN, Mask, Objection, Scope, ShareReport,
-};
+pub use bans::{Ban, BanRequest, Endorsement, Objection, Scope, ShareReport};
 pub use case::CaseMapping;
 pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{
     Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key, RevertReport,
 };
 pub use karma::Karma;
+pub use mask::{InvalidMask, MAX_MASK_LEN, Mask};
 pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role, Sender};
 pub use migration::{last_listener_warning, migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};

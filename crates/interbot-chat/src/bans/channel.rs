@@ -13,8 +13,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Ban, Lift, Mask};
+use super::{Ban, Lift};
 use crate::config::{Channel, Config};
+use crate::mask::Mask;
 use crate::message::{ChannelBan, Event};
 
 /// The maximum total length of the masks in one event, so that its `MODE` command fits a line.

@@ -6,9 +6,10 @@ use interbot::api::{Choice, Error, InvitedRole};
 
 use super::Spec;
 use super::community::{CommunityCommand, Verb};
-use crate::bans::{Mask, Scope};
+use crate::bans::Scope;
 use crate::facts::Key;
 use crate::invalid;
+use crate::mask::Mask;
 use crate::text::split_word;
 
 const DAY: u64 = 86_400;

@@ -3,14 +3,16 @@
 //! The extended bans (extbans) are those of Solanum (`$a:name`), UnrealIRCd (`~account:name`),
 //! InspIRCd (`account:name`) and Ergo (`m:mask`).
 
+mod glob;
+mod host;
+
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::glob;
-use super::host::Host;
+use self::host::Host;
 use crate::case::CaseMapping;
 
 /// The maximum length of a [`Mask`] in bytes, also after omitted parts have been completed. Servers
@@ -270,13 +272,13 @@ impl Mask {
     }
 
     /// Returns `true` if this is a hostmask whose host is an IP address, or a range of them.
-    pub(super) fn has_address(&self) -> bool {
+    pub(crate) fn has_address(&self) -> bool {
         matches!(&self.target, Target::Hostmask { host, .. } if host.is_address())
     }
 
     /// Returns `true` if the mask covers a wide range of addresses, and would match the hostmask
     /// `other` at one of them.
-    pub(super) fn can_match_by_address(&self, other: &Self, mapping: CaseMapping) -> bool {
+    pub(crate) fn can_match_by_address(&self, other: &Self, mapping: CaseMapping) -> bool {
         match (&self.target, &other.target) {
             (
                 Target::Hostmask { nick, user, host },
@@ -311,7 +313,7 @@ impl Mask {
 
     /// Returns an equal mask in the spelling that all servers read alike. They differ in how they
     /// complete `ann@host` or `host.example`.
-    pub(super) fn completed(&self) -> Self {
+    pub(crate) fn completed(&self) -> Self {
         Self {
             spelling: self.forms.completed.clone(),
             ..self.clone()
@@ -320,7 +322,7 @@ impl Mask {
 
     /// Returns a mask that includes all users who match this one after a server has truncated its
     /// parts. Truncation widens a part if the rest ends with a wildcard.
-    pub(super) fn after_truncation(&self) -> Self {
+    pub(crate) fn after_truncation(&self) -> Self {
         let mut mask = self.clone();
         if let Target::Hostmask { nick, user, host } = &mut mask.target {
             for (part, len) in [nick, user, &mut host.pattern]
@@ -378,7 +380,7 @@ impl FromStr for Mask {
 }
 
 /// Returns `true` for a character that no mask may contain.
-pub(super) fn is_forbidden(c: char) -> bool {
+pub(crate) fn is_forbidden(c: char) -> bool {
     c.is_whitespace() || c.is_control() || c == ','
 }
 
