@@ -10,10 +10,11 @@
 
 use interbot::UnixMillis;
 use interbot::api::{Error, Json, MergeKind};
-use serde::{Deserialize, Serialize};
 
 use crate::facts::{Fact, Key, KeyScope};
 use crate::{bans, facts, karma};
+
+pub use crate::rejection::Rejection;
 
 /// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`
 /// for any other `namespace`.
@@ -66,29 +67,6 @@ pub struct Factpack {
     pub facts: Vec<Fact>,
     /// The parts of the file that are not factoids.
     pub rejected: Vec<Rejection>,
-}
-
-/// An item that cannot be imported.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schemars",
-    derive(schemars::JsonSchema),
-    schemars(rename = "ChatRejection")
-)]
-pub struct Rejection {
-    /// The key, the mask or the position in the file.
-    pub item: String,
-    /// The reason, in English.
-    pub message: String,
-}
-
-impl Rejection {
-    pub(crate) fn new(item: &str, message: impl ToString) -> Self {
-        Self {
-            item: crate::text::excerpt(item, 140),
-            message: message.to_string(),
-        }
-    }
 }
 
 /// Reads an infobot factpack, which has one `KEY => TEXT` per line.

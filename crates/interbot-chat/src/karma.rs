@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use interbot::api::{BatchEntry, Error, Json};
+use interbot::api::{BatchEntry, Error, Json, MergeKind};
 use interbot::client::{Bot, Counter};
 
 use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
-use crate::import::Rejection;
+use crate::rejection::Rejection;
 
 pub(crate) const NAMESPACE: &str = "chat-karma";
 /// The greatest limit of [`Counter::top`].
@@ -83,8 +83,9 @@ impl Karma {
         for (key, total) in totals {
             entries.push(BatchEntry::new(key, Json::encode(&total)?));
         }
+        let options = ImportOptions::default();
         report
-            .write(&self.bot, NAMESPACE, &entries, ImportOptions::default())
+            .write(&self.bot, NAMESPACE, MergeKind::Counter, &entries, options)
             .await?;
         Ok(report)
     }

@@ -22,6 +22,7 @@ mod mask;
 mod message;
 mod migration;
 mod rate;
+mod rejection;
 mod session;
 mod text;
 #[cfg(test)]
