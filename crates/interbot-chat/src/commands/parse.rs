@@ -5,7 +5,6 @@ use std::time::Duration;
 use interbot::api::{Choice, Error, InvitedRole};
 
 use super::Spec;
-use super::community::{CommunityCommand, Verb};
 use crate::bans::Scope;
 use crate::facts::Key;
 use crate::invalid;
@@ -72,6 +71,38 @@ pub(crate) enum TypedScope {
     /// The network and channel of the message.
     Here,
     Named(Scope),
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum CommunityCommand {
+    Status,
+    Health,
+    Members,
+    Proposals,
+    Rules,
+    Invite(InvitedRole),
+    Invitations,
+    Revoke(String),
+    Vote(String, Choice),
+    /// The meaning of the words after the verb depends on the state of the ledger.
+    Propose(Verb, String),
+    Withdraw(String),
+    Connect {
+        member: String,
+        address: String,
+    },
+    Join(String),
+    Resign,
+    Leave,
+}
+
+/// The word after `propose`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Verb {
+    Admit,
+    Promote,
+    Demote,
+    Remove,
 }
 
 impl Command {
@@ -331,7 +362,7 @@ fn scope_option(word: &str, scope: &mut Option<TypedScope>) -> bool {
 }
 
 /// Parses a duration with a unit, such as `2h` or `1d12h`. A bare number is not one.
-pub(super) fn parse_duration(word: &str) -> Option<Duration> {
+pub(crate) fn parse_duration(word: &str) -> Option<Duration> {
     humantime::parse_duration(word)
         .ok()
         .filter(|_| word.ends_with(char::is_alphabetic))

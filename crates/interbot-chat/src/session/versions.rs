@@ -12,9 +12,10 @@ use interbot::api::{Error, MemberStatus};
 
 use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, ERROR_DELAY, HEAD_START, MessageTask, Stage, Task};
+use super::execute::{REVERT_PERIOD, describe_undo, execute};
 use super::turns::Turn;
 use crate::case::fold;
-use crate::commands::{self, Command, REVERT_PERIOD, Reply, describe};
+use crate::commands::{Command, Reply, describe};
 use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
 use crate::message::Message;
 
@@ -60,11 +61,11 @@ impl Prepared {
 
     pub(super) async fn execute(self, chat: &Chat, message: &Message) -> Result<Reply, Error> {
         match self {
-            Self::Command(command) => commands::execute(chat, message, command).await,
+            Self::Command(command) => execute(chat, message, command).await,
             Self::Undo { key, version, seen } => {
                 let facts = chat.facts(message);
                 let undo = facts.undo_unless_changed(&key, version, seen, &message.nick);
-                Ok(commands::describe_undo(&key, undo.await?).into())
+                Ok(describe_undo(&key, undo.await?).into())
             }
             Self::SharedRevert { user, revert } => {
                 chat.restore_in_rounds(&revert).await?;

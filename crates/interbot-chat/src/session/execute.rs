@@ -9,16 +9,15 @@ use std::time::Duration;
 use interbot::UnixMillis;
 use interbot::api::Error;
 
-use super::parse::{Command, TypedScope};
-use super::{Reply, ReplyStyle, describe, help};
+use super::Chat;
 use crate::bans::{BanRequest, Scope, require_membership};
 use crate::case::fold;
+use crate::commands::{Command, Reply, ReplyStyle, TypedScope, describe, help};
 use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key};
 use crate::message::Message;
-use crate::session::Chat;
 use crate::{invalid, text};
 
-pub(crate) const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of keys or scores in a list.
 const MAX_LISTED: usize = 20;
 /// The length of a text that is quoted in a confirmation.
@@ -148,7 +147,7 @@ pub(crate) async fn execute(
 }
 
 /// Confirms that an undo has `restored` a factoid or, if that is `None`, its absence.
-pub(crate) fn describe_undo(key: &Key, restored: Option<Fact>) -> String {
+pub(super) fn describe_undo(key: &Key, restored: Option<Fact>) -> String {
     match restored {
         Some(fact) => format!("Restored `{key}` to {}.", quote(&fact)),
         None => format!("`{key}` is forgotten again."),

@@ -3,53 +3,21 @@
 use std::time::Duration;
 
 use interbot::api::{
-    self, Choice, Error, InvitedRole, JoinPhase, MemberRole, MemberStatus, Presence, ProposedChange,
+    self, Error, InvitedRole, JoinPhase, MemberRole, MemberStatus, Presence, ProposedChange,
 };
 use interbot::client::Bot;
 use interbot::membership::ParseCodeError;
 use interbot::{BotId, Invitation, UnixMillis};
 
-use super::parse::parse_duration;
-use super::{Reply, ReplyStyle, describe};
+use super::Chat;
+use crate::commands::{CommunityCommand, Reply, ReplyStyle, Verb, describe, parse_duration};
 use crate::message::{Event, Message};
-use crate::session::Chat;
-use crate::{invalid, last_listener_warning, migration_notice, text};
+use crate::migration::{last_listener_warning, migration_notice};
+use crate::{invalid, text};
 
 const MAX_LISTED_MEMBERS: usize = 20;
 /// The length at which the parts of an invitation are discarded. No valid one is as long.
 const MAX_INVITATION_LEN: usize = 4_096;
-
-#[derive(Debug, PartialEq)]
-pub(crate) enum CommunityCommand {
-    Status,
-    Health,
-    Members,
-    Proposals,
-    Rules,
-    Invite(InvitedRole),
-    Invitations,
-    Revoke(String),
-    Vote(String, Choice),
-    /// The meaning of the words after the verb depends on the state of the ledger.
-    Propose(Verb, String),
-    Withdraw(String),
-    Connect {
-        member: String,
-        address: String,
-    },
-    Join(String),
-    Resign,
-    Leave,
-}
-
-/// The word after `propose`.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Verb {
-    Admit,
-    Promote,
-    Demote,
-    Remove,
-}
 
 impl CommunityCommand {
     pub(super) async fn execute(self, chat: &Chat, message: &Message) -> Result<Reply, Error> {
