@@ -22,7 +22,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::error::{Context, Result, invalid};
 use crate::files::{named_path, read_text, replace_file};
 use crate::output::Output;
-use crate::run::relay::is_relay;
 
 /// The name of the configuration file in the data directory.
 const FILE_NAME: &str = "config.toml";
@@ -210,6 +209,13 @@ fn one_or_many<'de, D: Deserializer<'de>>(value: D) -> std::result::Result<Vec<S
         Strings::One(one) => vec![one],
         Strings::Many(many) => many,
     })
+}
+
+/// Returns `true` if `address` is that of a relay.
+pub(crate) fn is_relay(address: &str) -> bool {
+    address
+        .parse()
+        .is_ok_and(|url: interbot_host::Address| url.scheme() == "iroh")
 }
 
 impl Settings {

@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::relays::{self, NOT_CONNECTED, RelayCheck};
 use super::{Facts, Finding};
+use crate::config::is_relay;
 use crate::error::Result;
 use crate::output::count;
-use crate::run::relay;
 
 /// What the owner of a bot that is not reachable from the internet can do.
 const REMEDY: &str = if cfg!(feature = "iroh") {
@@ -49,7 +49,7 @@ impl Reachability {
         // `check_reachability` does not dial a relay's address, and so reports no error for it. Use
         // the result of the relay's own check instead.
         for one in &mut own.addresses {
-            if relay::is_relay(&one.address) {
+            if is_relay(&one.address) {
                 let check = relays.iter().find(|relay| relay.address == one.address);
                 one.error = match check {
                     Some(relay) => relay.error.clone(),
@@ -73,7 +73,7 @@ impl Reachability {
     /// Returns the checks of the bot's addresses and relays.
     pub(super) fn findings(&self, facts: &Facts) -> Vec<(&'static str, Finding)> {
         let addresses = (self.own.addresses.iter())
-            .filter(|one| !relay::is_relay(&one.address))
+            .filter(|one| !is_relay(&one.address))
             .map(|one| ("address", address_finding(one, &self.own.listeners)));
         let relays = self.relays.iter().map(|one| ("relay", one.finding()));
         let summary = ("reachability", self.summary(facts));
@@ -91,9 +91,8 @@ impl Reachability {
         let is_connected = |relay: &RelayCheck| !relay.is_own && relay.error.is_none();
         // An address that was not dialled has no error either. For a relay, `check` has supplied
         // the result.
-        let works = |one: &&AddressCheck| {
-            one.error.is_none() && (one.is_dialled || relay::is_relay(&one.address))
-        };
+        let works =
+            |one: &&AddressCheck| one.error.is_none() && (one.is_dialled || is_relay(&one.address));
         let inbound_links = facts.links().filter(|peer| !peer.is_outbound).count() as u64;
 
         if public.is_empty() {

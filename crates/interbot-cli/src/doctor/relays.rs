@@ -5,9 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
-use crate::config::TransportName;
+use crate::config::{TransportName, is_relay};
 use crate::error::Result;
-use crate::run::{Network, relay};
+use crate::run::Network;
 
 /// The name of the JSON-RPC method.
 pub(crate) const METHOD: &str = "check_relays";
@@ -28,7 +28,7 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck
         // only reported, and not dialled.
         let members = bot.members().await?.into_iter();
         let mut addresses = members.flat_map(|member| member.addresses);
-        let known = addresses.find(|one| relay::is_relay(one));
+        let known = addresses.find(|one| is_relay(one));
         relays.extend(known.map(|address| RelayCheck {
             address,
             is_own: false,

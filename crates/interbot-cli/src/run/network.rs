@@ -3,8 +3,8 @@
 use interbot_host::transport::{BuiltinTransport, Proxy};
 use interbot_host::{Builder, ListenAddress};
 
-use super::relay::{Relays, is_relay};
-use crate::config::{Settings, TransportName};
+use super::relay::Relays;
+use crate::config::{Settings, TransportName, is_relay};
 use crate::error::{Result, invalid};
 
 /// Network settings that have been checked.

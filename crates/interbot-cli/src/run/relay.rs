@@ -5,25 +5,19 @@
 
 use interbot::Invitation;
 use interbot::address::is_private_address;
-use interbot_host::{Address, Builder};
+use interbot_host::Builder;
 #[cfg(feature = "iroh")]
 use {
+    interbot_host::Address,
     interbot_iroh::{IrohConfig, RelayAddress, RelayMonitor},
     tokio::sync::watch,
 };
 
-use crate::config::{Settings, TransportName};
+use crate::config::{Settings, TransportName, is_relay};
 use crate::doctor::relays::RelayCheck;
 use crate::error::{Result, invalid};
 
 const BUILD_HINT: &str = "use a packaged program, or install it with `--features iroh`";
-
-/// Returns `true` if `address` is that of a relay.
-pub(crate) fn is_relay(address: &str) -> bool {
-    address
-        .parse()
-        .is_ok_and(|url: Address| url.scheme() == "iroh")
-}
 
 /// Relay settings that have been checked.
 #[derive(Clone, Default)]
