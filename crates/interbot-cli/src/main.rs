@@ -1,8 +1,8 @@
 //! The `interbot` program, which runs and administers one bot.
 //!
 //! `create`, `join` and `run` start the bot ([`run`]), which serves JSON-RPC on a control socket in
-//! its data directory ([`interbot_host::control`], [`rpc`]). Nearly all other subcommands are
-//! clients of that socket: [`verbs`], [`transfer`], [`doctor`] and the dashboard. [`cli`] lists
+//! its data directory ([`interbot_host::control`], [`run::rpc`]). Nearly all other subcommands
+//! are clients of that socket: [`verbs`], [`transfer`], [`doctor`] and the dashboard. [`cli`] lists
 //! and dispatches them.
 //!
 //! Every failure is an [`interbot::api::Error`], whose kind determines the exit status ([`error`]).
@@ -30,7 +30,6 @@ mod http;
 mod keys;
 mod log_queue;
 mod output;
-mod rpc;
 mod run;
 mod session;
 mod systemd;

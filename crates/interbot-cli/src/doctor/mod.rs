@@ -7,7 +7,7 @@ mod applicants;
 mod community;
 mod permissions;
 mod reachability;
-pub(crate) mod relays;
+mod relays;
 
 use std::fmt::{self, Display};
 use std::path::Path;

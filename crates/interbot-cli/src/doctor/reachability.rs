@@ -9,11 +9,12 @@ use interbot_host::Address;
 use interbot_host::control::{self, AddressCheck, Client};
 use serde_json::json;
 
-use super::relays::{self, NOT_CONNECTED, RelayCheck};
 use super::{Facts, Finding};
 use crate::config::is_relay;
 use crate::error::Result;
 use crate::output::count;
+use crate::run::relay::RelayCheck;
+use crate::run::rpc::{CHECK_RELAYS, NOT_CONNECTED};
 
 /// What the owner of a bot that is not reachable from the internet can do.
 const REMEDY: &str = if cfg!(feature = "iroh") {
@@ -34,7 +35,7 @@ impl Reachability {
     pub(crate) async fn check(client: &Client) -> Result<Self> {
         let (own, relays) = tokio::join!(
             client.call::<control::Reachability>("check_reachability", json!({})),
-            client.call::<Vec<RelayCheck>>(relays::METHOD, json!({})),
+            client.call::<Vec<RelayCheck>>(CHECK_RELAYS, json!({})),
         );
         let mut own = own?;
         let relays = match relays {

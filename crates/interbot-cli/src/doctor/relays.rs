@@ -1,57 +1,7 @@
 //! The condition of a bot's relays.
 
-use interbot::client::Bot;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use super::Finding;
-use crate::config::{TransportName, is_relay};
-use crate::error::Result;
-use crate::run::Network;
-
-/// The name of the JSON-RPC method.
-pub(crate) const METHOD: &str = "check_relays";
-
-pub(super) const NOT_CONNECTED: &str = "this bot is not connected to this relay";
-
-/// Checks the relays that the bot runs, uses or has failed to use. If there are none, a relay that
-/// another member advertises takes their place. The response can take 15 s.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CheckRelays {}
-
-/// Executes [`CheckRelays`] in the running bot.
-pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck>> {
-    let mut relays = network.relays.check().await;
-    if network.settings.uses(TransportName::Iroh) && relays.is_empty() {
-        // Suggest a relay that a member advertises. Its address comes from another member, so it is
-        // only reported, and not dialled.
-        let members = bot.members().await?.into_iter();
-        let mut addresses = members.flat_map(|member| member.addresses);
-        let known = addresses.find(|one| is_relay(one));
-        relays.extend(known.map(|address| RelayCheck {
-            address,
-            is_own: false,
-            error: Some(format!("{NOT_CONNECTED}; to use it, add --relay")),
-            blocked_udp_port: None,
-        }));
-    }
-    Ok(relays)
-}
-
-/// The condition of a relay that the bot runs, uses or has failed to use.
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
-pub(crate) struct RelayCheck {
-    /// The relay's `iroh://` address.
-    pub(crate) address: String,
-    /// `true` if the bot runs this relay.
-    pub(crate) is_own: bool,
-    /// Why the bot is not connected to the relay, or `None` if it is. For its own relay: why it
-    /// cannot reach the advertised address.
-    pub(crate) error: Option<String>,
-    /// The relay's UDP port, if only TCP works.
-    pub(crate) blocked_udp_port: Option<u16>,
-}
+use crate::run::relay::RelayCheck;
 
 impl RelayCheck {
     pub(super) fn finding(&self) -> Finding {

@@ -6,6 +6,8 @@
 use interbot::Invitation;
 use interbot::address::is_private_address;
 use interbot_host::Builder;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 #[cfg(feature = "iroh")]
 use {
     interbot_host::Address,
@@ -14,10 +16,23 @@ use {
 };
 
 use crate::config::{Settings, TransportName, is_relay};
-use crate::doctor::relays::RelayCheck;
 use crate::error::{Result, invalid};
 
 const BUILD_HINT: &str = "use a packaged program, or install it with `--features iroh`";
+
+/// The condition of a relay that the bot runs, uses or has failed to use.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+pub(crate) struct RelayCheck {
+    /// The relay's `iroh://` address.
+    pub(crate) address: String,
+    /// `true` if the bot runs this relay.
+    pub(crate) is_own: bool,
+    /// Why the bot is not connected to the relay, or `None` if it is. For its own relay: why it
+    /// cannot reach the advertised address.
+    pub(crate) error: Option<String>,
+    /// The relay's UDP port, if only TCP works.
+    pub(crate) blocked_udp_port: Option<u16>,
+}
 
 /// Relay settings that have been checked.
 #[derive(Clone, Default)]

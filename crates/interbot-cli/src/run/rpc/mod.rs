@@ -4,18 +4,26 @@
 
 mod chat;
 
+use interbot::client::Bot;
 use interbot_host::control::Methods;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::doctor::relays::{self, CheckRelays};
-use crate::run::{Migrator, Network};
+use super::relay::RelayCheck;
+use super::{Migrator, Network};
+use crate::config::{TransportName, is_relay};
+use crate::error::Result;
 
-pub(crate) fn register(methods: &mut Methods, migrator: &Migrator, network: &Network) {
+/// The name of the method that [`CheckRelays`] describes.
+pub(crate) const CHECK_RELAYS: &str = "check_relays";
+
+pub(crate) const NOT_CONNECTED: &str = "this bot is not connected to this relay";
+
+pub(super) fn register(methods: &mut Methods, migrator: &Migrator, network: &Network) {
     let network = network.clone();
-    methods.add(relays::METHOD, move |session, _: CheckRelays| {
+    methods.add(CHECK_RELAYS, move |session, _: CheckRelays| {
         let network = network.clone();
-        async move { relays::check(session.bot(), &network).await }
+        async move { check_relays(session.bot(), &network).await }
     });
     let applicant = migrator.clone();
     methods.add("migrate", move |_, Migrate { invitation }| {
@@ -26,6 +34,31 @@ pub(crate) fn register(methods: &mut Methods, migrator: &Migrator, network: &Net
         std::future::ready(Ok(reporter.report()))
     });
     chat::register(methods, migrator.clone());
+}
+
+/// Checks the relays that the bot runs, uses or has failed to use. If there are none, a relay that
+/// another member advertises takes their place. The response can take 15 s.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct CheckRelays {}
+
+/// Executes [`CheckRelays`] in the running bot.
+async fn check_relays(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck>> {
+    let mut relays = network.relays.check().await;
+    if network.settings.uses(TransportName::Iroh) && relays.is_empty() {
+        // Suggest a relay that a member advertises. Its address comes from another member, so it is
+        // only reported, and not dialled.
+        let members = bot.members().await?.into_iter();
+        let mut addresses = members.flat_map(|member| member.addresses);
+        let known = addresses.find(|one| is_relay(one));
+        relays.extend(known.map(|address| RelayCheck {
+            address,
+            is_own: false,
+            error: Some(format!("{NOT_CONNECTED}; to use it, add --relay")),
+            blocked_udp_port: None,
+        }));
+    }
+    Ok(relays)
 }
 
 /// Applies to another community, and moves the bot there once it is admitted. A former member can
