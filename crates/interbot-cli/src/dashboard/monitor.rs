@@ -14,8 +14,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Action, Outcome, Snapshot};
-use crate::doctor::{Finding, Reachability};
+use crate::doctor::Reachability;
 use crate::error::Result;
+use crate::finding::Finding;
 use crate::session::connect;
 
 /// Shorter than `RECOVERY_TIMEOUT`, so that a browser's wait includes an attempt.

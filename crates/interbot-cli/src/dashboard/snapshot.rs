@@ -10,8 +10,9 @@ use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
 use serde::Serialize;
 
-use crate::doctor::{self, Check, Facts, Finding, Reachability};
+use crate::doctor::{self, Check, Facts, Reachability};
 use crate::error::Result;
+use crate::finding::Finding;
 use crate::output::{Table, Tone, describe_event, escape, id_prefix, label, now, time, views};
 
 /// Maximum number of closed proposals that are shown.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Finding, Outcome};
+use crate::finding::{Finding, Outcome};
 
 /// Returns a message if other users can open the key in `dir` or replace it.
 pub(crate) fn permission_problem(dir: &Path) -> Option<String> {
@@ -13,7 +13,7 @@ pub(crate) fn permission_problem(dir: &Path) -> Option<String> {
 /// Checks the modes of the key and of `dir`, and the owners of its files. Reports only the most
 /// serious problem.
 #[cfg(unix)]
-pub(super) fn check(dir: &Path) -> Finding {
+pub(crate) fn check(dir: &Path) -> Finding {
     use std::os::unix::fs::MetadataExt;
 
     use crate::output::shell_path;
@@ -61,6 +61,6 @@ pub(super) fn check(dir: &Path) -> Finding {
 }
 
 #[cfg(not(unix))]
-pub(super) fn check(_: &Path) -> Finding {
+pub(crate) fn check(_: &Path) -> Finding {
     Finding::ok("not checked on this system; keep the data directory private")
 }
