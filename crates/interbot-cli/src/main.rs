@@ -32,6 +32,7 @@ mod keys;
 mod log_queue;
 mod output;
 mod permissions;
+mod rules;
 mod run;
 mod session;
 mod systemd;

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
 use crate::output::{Cell, Table, escape, escape_json, is_unsafe, label, now, time, views};
-use crate::verbs::{apply_rules, parse_cutoff, stored_entry};
+use crate::rules::apply_rules;
+use crate::verbs::{parse_cutoff, stored_entry};
 
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;

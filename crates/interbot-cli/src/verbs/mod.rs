@@ -19,9 +19,9 @@ use interbot::data::MAX_VALUE_LEN;
 #[cfg(feature = "dashboard")]
 pub(crate) use self::data::stored_entry;
 pub(crate) use self::data::{DataVerb, Kind};
+pub(crate) use self::membership::MembershipVerb;
 #[cfg(feature = "dashboard")]
 pub(crate) use self::membership::parse_cutoff;
-pub(crate) use self::membership::{MembershipVerb, RULES_HELP, apply_rules};
 pub(crate) use self::messaging::MessagingVerb;
 pub(crate) use self::proof::VerifyArgs;
 pub(crate) use self::status::StatusVerb;
