@@ -29,6 +29,7 @@ mod files;
 mod finding;
 mod http;
 mod keys;
+mod kind;
 mod log_queue;
 mod output;
 mod permissions;

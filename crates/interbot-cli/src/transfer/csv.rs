@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::row::{Fields, ReadRow, Row, is_name};
 use crate::error::{Result, invalid};
+use crate::kind::Kind;
 use crate::output::{escape_json, is_unsafe};
-use crate::verbs::Kind;
 
 /// The characters with which a formula can start, in ASCII and in full width.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];

@@ -12,9 +12,9 @@ use super::format::Format;
 use super::row::Row;
 use crate::error::Result;
 use crate::files::create_file;
+use crate::kind::Kind;
 use crate::output::{count, millis, now, parse_rfc3339};
 use crate::session::Session;
-use crate::verbs::Kind;
 
 #[derive(Args)]
 pub(crate) struct ExportArgs {

@@ -12,7 +12,7 @@ use super::author::parse_author;
 use super::number;
 use super::report::Rejection;
 use crate::error::{Result, invalid};
-use crate::verbs::Kind;
+use crate::kind::Kind;
 
 const FIELDS: [&str; 7] = [
     "key",

@@ -16,9 +16,9 @@ use clap::Args;
 use interbot::api::{ErrorKind, Json};
 use interbot::data::MAX_VALUE_LEN;
 
+pub(crate) use self::data::DataVerb;
 #[cfg(feature = "dashboard")]
 pub(crate) use self::data::stored_entry;
-pub(crate) use self::data::{DataVerb, Kind};
 pub(crate) use self::membership::MembershipVerb;
 #[cfg(feature = "dashboard")]
 pub(crate) use self::membership::parse_cutoff;
