@@ -29,27 +29,32 @@ fn leading_identifier(text: &str) -> String {
         .collect()
 }
 
-/// Maps each module of the root crate to the other modules that it uses outside of tests.
+/// Maps each module of a crate to the other modules that it uses outside of tests. `root_file` is
+/// the path of the crate's `lib.rs` or `main.rs` in the repository.
 ///
 /// The graph has one vertex for each top-level module and one for each submodule of `protocol`.
-fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
-    let src = Path::new(crate::ROOT).join("src");
+fn module_graph(root_file: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let root_file = Path::new(crate::ROOT).join(root_file);
+    let root = read(&root_file);
+    let src = root_file.parent().expect("the file is in a directory");
     let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for path in source_files(&src) {
-        let relative = path.strip_prefix(&src).expect("the file is in src");
+    for path in source_files(src) {
+        let relative = path.strip_prefix(src).expect("the file is in src");
         let relative = relative.with_extension("");
         let names: Vec<&str> = relative.iter().filter_map(|name| name.to_str()).collect();
-        if is_test_file(&relative) || names == ["lib"] {
+        if is_test_file(&relative) || path == root_file {
             continue;
         }
         let module = match names[..] {
             ["protocol", submodule, _, ..] => submodule,
             _ => names[0],
         };
-        graph
-            .entry(module.into())
-            .or_default()
-            .extend(used_modules(&read(&path)));
+
+        // As many steps up as the module is deep also lead to the crate root.
+        let depth = names.iter().filter(|name| **name != "mod").count();
+        let text = read(&path).replace(&"super::".repeat(depth), "crate::");
+        let used = used_modules(&text, &root);
+        graph.entry(module.into()).or_default().extend(used);
     }
     let all: BTreeSet<String> = graph.keys().cloned().collect();
     for (module, used) in &mut graph {
@@ -80,33 +85,47 @@ fn production_lines(text: &str) -> Vec<&str> {
 }
 
 /// Returns the top-level modules and submodules of `protocol` that the production code of a source
-/// file refers to through `crate::` paths.
-fn used_modules(text: &str) -> Vec<String> {
+/// file refers to through `crate::` paths. `root` is the text of the crate's root file.
+fn used_modules(text: &str, root: &str) -> Vec<String> {
+    let code = production_lines(text).join(" ");
+    let paths = code.split("crate::").skip(1).flat_map(|rest| {
+        let group = rest.strip_prefix('{').and_then(|rest| rest.split_once(';'));
+        group.map_or(vec![rest], |(group, _)| group.split(',').collect())
+    });
+
     let mut modules = Vec::new();
-    for line in production_lines(text) {
-        for path in line.split("crate::").skip(1) {
-            let name = match path.strip_prefix("protocol::") {
-                Some(rest) if rest.starts_with(char::is_lowercase) => leading_identifier(rest),
-                _ => leading_identifier(path),
-            };
-            // Exported macros, whose names start with `__`, can only live at the crate root.
-            assert!(
-                name.starts_with(char::is_lowercase) || name.starts_with("__"),
-                "an import from the crate root hides its module: {line}"
-            );
-            modules.push(name);
-        }
+    for path in paths.map(str::trim_start) {
+        // Exported macros, whose names start with `__`, can only live at the crate root.
+        let name = leading_identifier(path);
+        let is_defined = |keyword| root.contains(&format!("{keyword} {name}"));
+        assert!(
+            is_defined("mod") || is_defined("fn") || name.starts_with("__"),
+            "an import from the crate root hides its module: {path:.60}"
+        );
+
+        modules.push(match path.strip_prefix("protocol::") {
+            Some(rest) if rest.starts_with(char::is_lowercase) => leading_identifier(rest),
+            _ => name,
+        });
     }
     modules
 }
 
 #[test]
 fn module_graph_is_acyclic() {
-    let mut graph = module_graph();
-    assert!(
-        graph["node"].contains("link") && graph["sim"].contains("node"),
-        "{graph:?}"
-    );
+    for (root_file, user, used) in [
+        ("src/lib.rs", "node", "link"),
+        ("src/lib.rs", "sim", "node"),
+        ("crates/interbot-chat/src/lib.rs", "import", "karma"),
+        ("crates/interbot-cli/src/main.rs", "doctor", "run"),
+    ] {
+        let graph = module_graph(root_file);
+        assert!(graph[user].contains(used), "{graph:?}");
+        assert_acyclic(graph);
+    }
+}
+
+fn assert_acyclic(mut graph: BTreeMap<String, BTreeSet<String>>) {
     while !graph.is_empty() {
         let leaves: BTreeSet<String> = graph
             .iter()
@@ -134,7 +153,7 @@ fn no_module_imports_from_higher_layer() {
         _ => u8::from(protocol.join(module).is_dir()),
     };
     assert_eq!(["wire", "membership"].map(layer), [0, 1]);
-    for (module, used) in module_graph() {
+    for (module, used) in module_graph("src/lib.rs") {
         for other in used {
             assert!(layer(&other) <= layer(&module), "{module} imports {other}");
         }
