@@ -66,11 +66,10 @@ fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
         incarnation: u64::from(seed),
         next_seq: 1,
     };
-    let community = CommunityId::from_name("test");
     PostSequencer::new(
         Arc::new(RustCrypto),
         &identity(seed),
-        community,
+        community(),
         members,
         counter,
         DeliveryCursors::default(),
@@ -173,6 +172,12 @@ fn altered(message: &Bytes) -> Bytes {
     bytes.into()
 }
 
+/// Starts a bot that has real signatures, no stored state and no members.
+fn new_bot(identity: &Identity) -> Broadcast {
+    let crypto = Arc::new(RustCrypto);
+    Broadcast::new(clocks(0), crypto, identity, community(), 1, LIMITS)
+}
+
 /// Starts bot 0, one of six members.
 fn start(items: Vec<(Bytes, Bytes)>) -> Broadcast {
     let crypto = Arc::new(InsecureCrypto);
@@ -236,14 +241,7 @@ fn published_post_is_delivered_to_peer() {
     let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let members: Arc<BTreeSet<BotId>> = Arc::new(identities.iter().map(Identity::id).collect());
     let [mut ann, mut bob] = [0, 1].map(|own| {
-        let mut broadcast = Broadcast::new(
-            clocks(0),
-            Arc::new(RustCrypto),
-            &identities[own],
-            CommunityId::from_name("test"),
-            1,
-            LIMITS,
-        );
+        let mut broadcast = new_bot(&identities[own]);
         broadcast.set_members(members.clone());
         broadcast.handle_link_up(
             at(0),
@@ -275,17 +273,8 @@ fn published_post_is_delivered_to_peer() {
 #[test]
 fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
     let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
-    let (mut broadcast, link) = (
-        Broadcast::new(
-            clocks(0),
-            Arc::new(RustCrypto),
-            &own,
-            CommunityId::from_name("test"),
-            1,
-            LIMITS,
-        ),
-        LinkId(1),
-    );
+    let mut broadcast = new_bot(&own);
+    let link = LinkId(1);
     broadcast.handle_link_up(at(0), link, other.id(), Duration::from_millis(10));
     broadcast.handle_message(
         at(0),
@@ -306,8 +295,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
 #[test]
 fn author_waits_for_lazy_peer_to_request_its_posts_but_not_forever() {
     let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
-    let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
-    let mut broadcast = Broadcast::new(clocks(0), crypto, &own, community, 1, LIMITS);
+    let mut broadcast = new_bot(&own);
     for second in [1, 2] {
         broadcast.publish(clocks(second), "", &[7; 40_000], 1);
     }

@@ -178,8 +178,7 @@ fn retransmitted_envelope_leaves_the_route_at_its_author_and_at_a_relay() {
     let identities = [1, 2, 3, 4, 5].map(|seed| Identity::from_seed([seed; 32]));
     let ids = identities.each_ref().map(Identity::id);
     let [mut author, mut relay] = [0, 1].map(|own| {
-        let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
-        let mut bot = Broadcast::new(clocks(0), crypto, &identities[own], community, 1, LIMITS);
+        let mut bot = new_bot(&identities[own]);
         bot.set_members(Arc::new(ids.into()));
         for (link, peer) in [(1, 1 - own), (2, 2), (3, 3)] {
             bot.handle_link_up(at(0), LinkId(link), ids[peer], Duration::from_millis(10));

@@ -17,9 +17,7 @@ const PRUNE: PlumtreeMessage = PlumtreeMessage::Prune {
 /// Returns a bot with these four links, of which only [`LAZY`] is lazy.
 fn linked_bot() -> Broadcast {
     let identity = |seed| Identity::from_seed([seed; 32]);
-    let crypto = Arc::new(RustCrypto);
-    let community = CommunityId::from_name("test");
-    let mut bot = Broadcast::new(clocks(0), crypto, &identity(1), community, 1, LIMITS);
+    let mut bot = new_bot(&identity(1));
     bot.set_members(Arc::new((1..=5).map(|seed| identity(seed).id()).collect()));
 
     for link in [AUTHOR, SENDER, EAGER, LAZY] {
@@ -45,11 +43,6 @@ fn forward(link: LinkId, post: &Post) -> BroadcastAction {
 
 fn send(link: LinkId, message: PlumtreeMessage) -> BroadcastAction {
     BroadcastAction::Plumtree(PlumtreeAction::Send { link, message })
-}
-
-fn ihave(posts: &[&Post]) -> PlumtreeMessage {
-    let ids = posts.iter().map(|post| post.message_id()).collect();
-    PlumtreeMessage::IHave { ids }
 }
 
 /// Publishes posts, each given by its time in milliseconds and its size. Returns the times of those
@@ -110,7 +103,7 @@ fn marked_post_is_flooded_and_its_duplicates_prune_nothing() {
 fn flooded_post_is_neither_sent_to_its_announcer_nor_requested() {
     let mut bot = linked_bot();
     let post = sequencer(2, &[]).sign_marked(TIME, "", b"hello");
-    bot.handle_message(at(0), LAZY, ihave(&[&post]));
+    bot.handle_message(at(0), LAZY, ihave(&[post.message_id()]));
     assert_eq!(arrive(&mut bot, 1, SENDER, &post), [forward(EAGER, &post)]);
 
     bot.handle_timeout(at(5));
@@ -131,7 +124,7 @@ fn marked_post_above_the_limit_follows_the_tree_and_prunes() {
         [
             forward(SENDER, &post),
             forward(EAGER, &post),
-            send(LAZY, ihave(&[&post]))
+            send(LAZY, ihave(&[post.message_id()]))
         ]
     );
     assert_eq!(arrive(&mut bot, 1, EAGER, &post), [send(EAGER, PRUNE)]);

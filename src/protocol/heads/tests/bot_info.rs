@@ -97,33 +97,17 @@ fn member_metadata_request_is_retried_on_other_links_with_backoff() {
 #[test]
 fn bot_info_that_a_relay_withholds_is_requested_from_its_author() {
     let (mut heads, _) = bot();
-    let state = HeadState {
-        info_hash: BotInfoHash::of(b"info"),
-        ..default_state()
-    };
     let requests = |heads: &mut Heads| {
         let sent = drain(heads).0.into_iter();
         sent.filter(|(_, message)| matches!(message, HeadMessage::GetInfo(_)))
             .map(|(link, _)| link)
             .collect::<Vec<_>>()
     };
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(2, (INCARNATION, 1), &state, START)],
-    )
-    .unwrap();
+    receive(&mut heads, 0, 1, &[head_with_info(2, 1, b"info")]).unwrap();
     assert_eq!(requests(&mut heads), [2]);
 
     let (mut heads, _) = bot();
-    receive(
-        &mut heads,
-        0,
-        1,
-        &[head(3, (INCARNATION, 1), &state, START)],
-    )
-    .unwrap();
+    receive(&mut heads, 0, 1, &[head_with_info(3, 1, b"info")]).unwrap();
     assert_eq!(requests(&mut heads), [1]);
     heads.handle_link_up(now(0), LinkId(3), id(3));
     assert_eq!(requests(&mut heads), [3]);

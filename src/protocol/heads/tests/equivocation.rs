@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
-    let one = head(3, (INCARNATION, 4), &default_state(), START);
+    let one = plain_head(3, 0, 4);
     let other = head(
         3,
         (INCARNATION, 4),
@@ -39,13 +39,7 @@ fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
         heads
             .handle_message(now(200), LinkId(2), HeadMessage::Proof(proof.clone()))
             .expect("valid proof");
-        receive(
-            &mut heads,
-            90_000,
-            1,
-            &[head(3, (INCARNATION, 5), &default_state(), START)],
-        )
-        .expect("valid signature");
+        receive(&mut heads, 90_000, 1, &[plain_head(3, 0, 5)]).expect("valid signature");
         heads.handle_timeout(now(91_000));
         assert_eq!(
             drain(&mut heads),
@@ -56,7 +50,7 @@ fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
             heads.get(&id(3)).map(|entry| entry.head.version().seq),
             Some(4)
         );
-        let next_incarnation = head(3, (INCARNATION + 90, 1), &default_state(), START);
+        let next_incarnation = plain_head(3, 90, 1);
         assert_eq!(
             receive(&mut heads, 92_000, 1, &[next_incarnation]),
             Ok(ReceiveStats {
@@ -72,8 +66,8 @@ fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
 fn invalid_equivocation_proof_is_ignored_or_rejected() {
     let (mut heads, _) = bot();
     let raw = |head: Head| RawHead(*head.as_bytes());
-    let [one, next] = [4, 5].map(|seq| raw(head(3, (INCARNATION, seq), &default_state(), START)));
-    let other = raw(head(4, (INCARNATION, 4), &default_state(), START));
+    let [one, next] = [4, 5].map(|seq| raw(plain_head(3, 0, seq)));
+    let other = raw(plain_head(4, 0, 4));
     for proof in [[one, one], [one, next], [one, other]] {
         assert_eq!(
             heads.handle_message(now(0), LinkId(1), HeadMessage::Proof(proof.into())),

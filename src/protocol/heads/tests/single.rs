@@ -6,13 +6,15 @@ use proptest::prelude::*;
 use super::network::HeadsSim;
 use super::*;
 
+fn with_hints(head: Head, hops: u8, age: u32) -> HeadMessage {
+    let head = RawHead(*head.as_bytes());
+    HeadMessage::Heads(vec![RelayedHead { hops, age, head }])
+}
+
 #[test]
 fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
     let (mut heads, _) = bot();
-    let (third, first) = (
-        head(3, (INCARNATION, 1), &default_state(), START),
-        head(1, (INCARNATION, 1), &default_state(), START),
-    );
+    let (third, first) = (plain_head(3, 0, 1), plain_head(1, 0, 1));
     assert_eq!(
         receive(&mut heads, 100, 2, &[third]),
         Ok(ReceiveStats {
@@ -31,14 +33,8 @@ fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
     assert_eq!(drain(&mut heads), (vec![], vec![appeared(3), appeared(1)]));
     assert_eq!(heads.wake_at(), Some(Instant::from_millis(120)));
     heads.handle_timeout(now(120));
-    let forwarded = RelayedHead {
-        hops: 1,
-        ..relayed(&third)
-    };
-    assert_eq!(
-        drain(&mut heads),
-        (vec![(1, HeadMessage::Heads(vec![forwarded]))], vec![])
-    );
+    let forwarded = with_hints(third, 1, 0);
+    assert_eq!(drain(&mut heads), (vec![(1, forwarded)], vec![]));
     heads.handle_timeout(now(900));
     assert_eq!(drain(&mut heads), (vec![], vec![]));
 }
@@ -46,25 +42,19 @@ fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
 #[test]
 fn slow_link_receives_only_newest_status_report_of_member() {
     let (mut heads, _) = bot();
-    let [old, new] = [1, 2].map(|run| head(3, (INCARNATION + run, 1), &default_state(), START));
+    let [old, new] = [1, 2].map(|run| plain_head(3, run, 1));
     for (ms, head) in [(100, old), (200, new)] {
         receive(&mut heads, ms, 2, &[head]).expect("valid signature");
         heads.handle_timeout(now(ms + 50));
     }
     let sent = core::iter::from_fn(|| heads.next_message(LinkId(1))).collect::<Vec<_>>();
-    assert_eq!(
-        sent,
-        [HeadMessage::Heads(vec![RelayedHead {
-            hops: 1,
-            ..relayed(&new)
-        }])]
-    );
+    assert_eq!(sent, [with_hints(new, 1, 0)]);
 }
 
 #[test]
 fn refresh_is_announced_and_requested_from_each_announcer_until_it_arrives() {
     let (mut heads, _) = bot();
-    let [first, second] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
+    let [first, second] = [1, 2].map(|seq| plain_head(3, 0, seq));
     receive(&mut heads, 0, 2, &[first]).expect("valid signature");
     heads.handle_timeout(now(100));
     drain(&mut heads);
@@ -92,7 +82,7 @@ fn report_of_a_lost_link_is_believed_only_with_the_first_head_of_a_member() {
     for (seq, is_online) in [(1, false), (2, true)] {
         let lost = RelayedHead {
             hops: RelayedHead::NO_ROUTE,
-            ..relayed(&head(3, (INCARNATION, seq), &default_state(), START))
+            ..relayed(&plain_head(3, 0, seq))
         };
         let result = heads.handle_message(now(0), LinkId(1), HeadMessage::Heads(vec![lost]));
         result.expect("valid signature");
@@ -115,11 +105,8 @@ fn lost_link_causes_a_head_only_if_its_peer_is_a_member() {
 #[test]
 fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
     let (mut heads, crypto) = bot();
-    let third = head(3, (INCARNATION, 1), &default_state(), START);
-    let distant = HeadMessage::Heads(vec![RelayedHead {
-        hops: 5,
-        ..relayed(&third)
-    }]);
+    let third = plain_head(3, 0, 1);
+    let distant = with_hints(third, 5, 0);
     heads
         .handle_message(now(0), LinkId(1), distant)
         .expect("valid signature");
@@ -146,11 +133,6 @@ fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
         checks,
         "a duplicate should not be verified"
     );
-}
-
-fn with_hints(head: Head, hops: u8, age: u32) -> HeadMessage {
-    let head = RawHead(*head.as_bytes());
-    HeadMessage::Heads(vec![RelayedHead { hops, age, head }])
 }
 
 /// H-7.4
@@ -223,11 +205,11 @@ fn other_member_list_is_reported_once_and_only_at_the_same_height() {
 #[test]
 fn stale_or_non_member_status_report_is_dropped_before_signature_check() {
     let (mut heads, crypto) = bot();
-    let newest = head(3, (INCARNATION, 7), &default_state(), START);
+    let newest = plain_head(3, 0, 7);
     receive(&mut heads, 0, 1, &[newest]).expect("valid signature");
     let stale = [
-        head(9, (INCARNATION, 1), &default_state(), START),
-        head(3, (INCARNATION, 6), &default_state(), START),
+        plain_head(9, 0, 1),
+        plain_head(3, 0, 6),
         head(3, (INCARNATION - 1, 9), &default_state(), START),
     ];
     assert_eq!(
@@ -286,26 +268,11 @@ fn head_on_a_link_that_is_not_open_is_dropped() {
 fn forged_status_report_does_not_use_up_rate_limit_of_claimed_author() {
     let (mut heads, _) = bot();
     for round in 0..50 {
-        let mut forged =
-            *head(3, (INCARNATION + 1000, round + 1), &default_state(), START).as_bytes();
-        forged[100] ^= 1;
-        let forged = HeadMessage::Heads(vec![RelayedHead {
-            hops: 0,
-            age: 0,
-            head: RawHead(forged),
-        }]);
-        assert_eq!(
-            heads.handle_message(now(0), LinkId(1), forged),
-            Err(ForgedHead)
-        );
+        let forged = with_flipped_byte(plain_head(3, 1000, round + 1), 100);
+        assert_eq!(receive(&mut heads, 0, 1, &[forged]), Err(ForgedHead));
     }
     assert_eq!(
-        receive(
-            &mut heads,
-            0,
-            2,
-            &[head(3, (INCARNATION, 1), &default_state(), START)]
-        ),
+        receive(&mut heads, 0, 2, &[plain_head(3, 0, 1)]),
         Ok(ReceiveStats {
             new: 1,
             duplicates: 0
@@ -318,7 +285,7 @@ fn flooding_author_is_limited_to_one_status_report_per_second() {
     let (mut heads, _) = bot();
     let mut accepted = 0;
     for number in 0..1000 {
-        let sent = head(3, (INCARNATION, number + 1), &default_state(), START);
+        let sent = plain_head(3, 0, number + 1);
         accepted += receive(&mut heads, u64::from(number) * 10, 1, &[sent])
             .expect("valid signature")
             .new;
@@ -329,7 +296,7 @@ fn flooding_author_is_limited_to_one_status_report_per_second() {
 #[test]
 fn replay_of_old_heads_on_one_link_does_not_keep_out_the_current_head() {
     let (mut heads, _) = bot();
-    let signed = |seq| head(3, (INCARNATION, seq), &default_state(), START);
+    let signed = |seq| plain_head(3, 0, seq);
     let old: Vec<Head> = (1..=8).map(signed).collect();
     let replayed = receive(&mut heads, 0, 1, &old).expect("valid signatures");
     let current = receive(&mut heads, 0, 2, &[signed(99)]).expect("valid signature");
@@ -339,7 +306,7 @@ fn replay_of_old_heads_on_one_link_does_not_keep_out_the_current_head() {
 #[test]
 fn reconnecting_peer_is_sent_the_last_status_report_that_it_published() {
     let (mut heads, _) = bot();
-    let third = head(3, (INCARNATION, 7), &default_state(), START);
+    let third = plain_head(3, 0, 7);
     receive(&mut heads, 0, 1, &[third]).expect("valid signature");
     drain(&mut heads);
     heads.handle_link_up(now(10), LinkId(3), id(3));

@@ -1,6 +1,6 @@
 //! When blobs are written, read and deleted.
 
-use super::blobs::{SECOND, SYNC_TIMEOUT, blob, blob_bytes, chain, has_blob, load, read, value_of};
+use super::blobs::{SYNC_TIMEOUT, blob, blob_bytes, chain, has_blob, load, read, value_of};
 use super::*;
 use crate::protocol::data::MAX_VALUE_LEN;
 use crate::storage::BLOB_PREFIX;

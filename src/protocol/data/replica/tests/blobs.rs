@@ -9,7 +9,6 @@ use crate::protocol::data::replica::blobs::FragmentOutcome::{
 use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN, sync};
 use crate::storage::BLOB_PREFIX;
 
-pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a pseudo-random value of `length` bytes, which is different for each `seed`.
@@ -42,13 +41,7 @@ pub(super) fn blob_bytes(sim: &ReplicaSim, bot: usize) -> usize {
 
 /// Reads the value that `author` wrote under `key` from the replica of `bot`.
 pub(super) fn read(sim: &mut ReplicaSim, bot: usize, author: usize, key: &str) -> Option<Value> {
-    let (now, author) = (sim.clock(bot).wall, identity(author).id());
-    Some(
-        sim.replica(bot)
-            .store()
-            .get(now, NOTES, Some(&author), key)?
-            .value,
-    )
+    sim.get(bot, NOTES, Some(author), key)
 }
 
 /// Makes `bot` load a blob, and returns the results that it has reported five seconds later.

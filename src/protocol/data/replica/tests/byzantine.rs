@@ -7,9 +7,8 @@ use interbot_testkit::network::{Interceptor, Rng};
 
 use super::*;
 use crate::protocol::data::{EntryVersion, TreeKeyHasher};
-use crate::wire::{Codec, FixedReader};
+use crate::wire::FixedReader;
 
-const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a message interceptor for a simulated attack, which makes `bot` lie about its replica by

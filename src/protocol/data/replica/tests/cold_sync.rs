@@ -8,7 +8,6 @@ use interbot_testkit::network::LinkConfig;
 use super::blobs::{blob, has_blob};
 use super::*;
 
-const SECOND: Duration = Duration::from_secs(1);
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
 /// Returns a community of `bots` members in which bot 0 has written `count` values of `length`

@@ -3,7 +3,6 @@
 use super::*;
 use crate::protocol::data::store::StoreEvent;
 
-const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn is_synchronised(sim: &mut ReplicaSim, bot: usize) -> bool {

@@ -22,19 +22,11 @@ fn now() -> Now {
     }
 }
 
-fn identity(seed: u8) -> &'static Identity {
-    Identity::numbered(seed)
-}
-
-fn id(seed: u8) -> BotId {
-    identity(seed).id()
-}
-
 /// Returns an empty test replica for a community that consists of the test members 1, 2 and 3.
 fn bot(seed: u8) -> Replica {
     let (mut bot, _) = Replica::restore(
         Arc::new(RustCrypto),
-        identity(seed),
+        Identity::numbered(seed),
         community(),
         [seed; 32],
         now(),
@@ -124,11 +116,6 @@ fn root_report(seed: u8, query: RootQueryId, summary: RootSummary) -> RootReport
         id(seed),
         summary,
     )
-}
-
-/// Returns a sync request that uploads `entry`.
-fn upload_request(entry: &SignedEntry) -> Bytes {
-    [&[2][..], entry.bytes()].concat().into()
 }
 
 /// Drains the replica under test, and returns what a received message could have affected: the
@@ -247,11 +234,7 @@ fn examples() -> Vec<Example> {
                 receive(bot, 2, DataMessage::RootQuery(root_query(2, WALL, 2)));
             },
         ),
-        (
-            "sync request",
-            DataMessage::SyncRequest(upload_request(&inline_entry())),
-            NO_SETUP,
-        ),
+        ("sync request", upload(&inline_entry()), NO_SETUP),
         (
             "sync response",
             DataMessage::SyncResponse(response),
@@ -467,7 +450,7 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
     let summary = summaries()[0].1;
     let unsolicited_report = root_report(1, RootQueryId([9; 16]), summary);
     let non_member_report = root_report(9, root_query(2, WALL, 2).id(), summary);
-    let mut corrupted_upload = upload_request(&inline_entry()).to_vec();
+    let mut corrupted_upload = [&[2][..], inline_entry().bytes()].concat();
     corrupted_upload[9] ^= 1;
     let with_flags = |flags: u8| raw(41, &[&with(&summary.encoded(), 0, &[flags])]);
     vec![

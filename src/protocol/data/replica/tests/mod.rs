@@ -41,6 +41,8 @@ use crate::wire::Codec;
 const ANN: LinkId = LinkId(1);
 const BOB: LinkId = LinkId(2);
 
+const SECOND: Duration = Duration::from_secs(1);
+
 const HOUR: u64 = 3_600_000;
 const ROOT: Option<Root> = Some(Root([1; 32]));
 const OTHER_ROOT: Option<Root> = Some(Root([2; 32]));

@@ -186,6 +186,20 @@ impl ReplicaSim {
         });
     }
 
+    /// Reads a value from the store of `bot`. Only a per-author namespace needs the `author`.
+    pub(super) fn get(
+        &mut self,
+        bot: usize,
+        namespace: Namespace,
+        author: Option<usize>,
+        key: &str,
+    ) -> Option<Value> {
+        let now = self.clock(bot).wall;
+        let author = author.map(|author| identity(author).id());
+        let store = self.replica(bot).store();
+        Some(store.get(now, namespace, author.as_ref(), key)?.value)
+    }
+
     /// Connects two simulated bots by a link with a random latency from 10 to 49 ms and a 32 KiB
     /// send window.
     pub(super) fn link(&mut self, from: usize, to: usize) -> Link {

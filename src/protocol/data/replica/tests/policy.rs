@@ -5,7 +5,6 @@ use super::*;
 use crate::protocol::data::store::{ChangeCause, StoreEvent};
 use crate::protocol::data::{Governance, RemovalCutoff};
 
-const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 const DAY_MS: i64 = 24 * 3_600 * 1000;
 const KARMA: Namespace = Namespace::counter("karma");
@@ -35,27 +34,8 @@ fn skip_to_day(sim: &mut ReplicaSim, online: &[usize], days: i64) {
     sim.run_for(60 * SECOND);
 }
 
-fn read_of(
-    sim: &mut ReplicaSim,
-    bot: usize,
-    namespace: Namespace,
-    author: Option<usize>,
-    key: &str,
-) -> Option<Value> {
-    let (now, author) = (
-        sim.clock(bot).wall,
-        author.map(|author| identity(author).id()),
-    );
-    Some(
-        sim.replica(bot)
-            .store()
-            .get(now, namespace, author.as_ref(), key)?
-            .value,
-    )
-}
-
 fn read(sim: &mut ReplicaSim, bot: usize, key: &str) -> Option<Value> {
-    read_of(sim, bot, TOPICS, None, key)
+    sim.get(bot, TOPICS, None, key)
 }
 
 fn count(sim: &mut ReplicaSim, bot: usize, namespace: Namespace) -> usize {
@@ -383,10 +363,7 @@ fn endorsement_takes_effect_when_its_author_becomes_voter() {
     );
     sim.change_policy(&[0], |policy| remove(policy, 1, None));
     assert_eq!(endorsed(&mut sim), None);
-    assert_eq!(
-        read_of(&mut sim, 0, NOTES, Some(1), "troll"),
-        value("banned")
-    );
+    assert_eq!(sim.get(0, NOTES, Some(1), "troll"), value("banned"));
 }
 
 #[test]

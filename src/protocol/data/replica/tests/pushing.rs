@@ -8,7 +8,6 @@ use super::*;
 use crate::protocol::data::replica::push::PushQueue;
 use crate::protocol::data::replica::sources::MuteRequest;
 
-const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns ten synchronised bots. Bot 0 is linked to the bots 1 and 2, and all others to each other.

@@ -12,11 +12,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 /// Reads `key` on the simulated `bot`: from the per-author namespace `notes` if `author` is given,
 /// and otherwise from the last-writer-wins namespace `topics`.
 fn read(sim: &mut ReplicaSim, bot: usize, author: Option<usize>, key: &str) -> Option<Bytes> {
-    let now = sim.clock(bot);
-    let author = author.map(|author| identity(author).id());
     let namespace = if author.is_some() { NOTES } else { TOPICS };
-    let store = sim.replica(bot).store();
-    match store.get(now.wall, namespace, author.as_ref(), key)?.value {
+    match sim.get(bot, namespace, author, key)? {
         Value::Inline(bytes) => Some(bytes),
         blob => panic!("expected an inline value, found {blob:?}"),
     }

@@ -308,9 +308,7 @@ fn key_provenance_lists_only_current_writes() {
     assert_eq!(provenance.entries, core::slice::from_ref(&new));
     assert!(new.verify(&community(), &InsecureCrypto));
     assert_eq!(store.provenance(T0, NOTES, Some(&id(3)), "key"), None);
-    let own = store
-        .write(T0, NOTES, "mine", inline("x"), None)
-        .expect("write is within the quota");
+    let own = put(&mut store, T0, NOTES, "mine", "x");
     let provenance = store
         .provenance(T0, NOTES, Some(&id(1)), "mine")
         .expect("key exists");
