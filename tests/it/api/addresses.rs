@@ -32,11 +32,6 @@ fn dials_without(hosts: &Hosts, bot: usize, scheme: &str) -> usize {
         .count()
 }
 
-fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
-    let addresses = addresses.iter().map(ToString::to_string).collect();
-    hosts.ok(bot, api::SetAddresses::new(addresses));
-}
-
 #[test]
 fn applicant_joins_at_the_last_of_four_long_addresses() {
     let mut hosts = Hosts::founder();
@@ -97,7 +92,7 @@ fn too_many_or_malformed_own_addresses_are_refused() {
             kind
         );
     }
-    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).addresses, ["ann"]);
+    assert_eq!(hosts.status(ANN).addresses, ["ann"]);
 }
 
 #[test]

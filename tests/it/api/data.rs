@@ -81,7 +81,7 @@ fn write_behind_crowded_output_queue_is_answered_only_when_durable() {
     let request = hosts.send(ANN, batch((0..100).map(|key| (key.to_string(), json("x")))));
     assert_eq!(hosts.failure(ANN, request), None);
     hosts.start(ANN, Start::Resume);
-    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).data.entries, 100);
+    assert_eq!(hosts.status(ANN).data.entries, 100);
 }
 
 #[test]

@@ -72,9 +72,13 @@ fn admit(hosts: &mut Hosts, bot: usize) {
     hosts.run(5 * SECOND);
 }
 
+fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
+    let addresses = addresses.iter().map(ToString::to_string).collect();
+    hosts.ok(bot, api::SetAddresses::new(addresses));
+}
+
 fn advertise(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
-    let addresses = addresses.iter().map(ToString::to_string);
-    hosts.ok(bot, api::SetAddresses::new(addresses.collect()));
+    set_addresses(hosts, bot, addresses);
     hosts.run(2 * SECOND);
 }
 

@@ -25,11 +25,11 @@ fn resume_without_stored_state_fails() {
 fn create_with_stored_community_resumes_it() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("tea", json("hot")));
-    let community = hosts.ok(ANN, api::GetStatus::new()).community;
+    let community = hosts.status(ANN).community;
     for start in [create(), Start::Resume] {
         hosts.start(ANN, start);
         hosts.ok(ANN, api::Ready::default());
-        assert_eq!(hosts.ok(ANN, api::GetStatus::new()).community, community);
+        assert_eq!(hosts.status(ANN).community, community);
         assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
     }
 }
@@ -41,13 +41,13 @@ fn founder_that_has_lost_its_state_decides_nothing_until_a_member_returns_or_it_
         let genesis = Box::new(ledger.genesis().clone());
         hosts.crash(BOB);
         hosts.net.replace_disk(at(ANN), true);
-        for mark in interbot::StorageItem::restore_marks(&id(ANN)) {
+        for mark in StorageItem::restore_marks(&id(ANN)) {
             hosts.net.overwrite_item(at(ANN), mark);
         }
 
         hosts.start(ANN, Start::Genesis(genesis));
         hosts.run(60 * SECOND);
-        let refusal = hosts.error(ANN, super::invite_voter());
+        let refusal = hosts.error(ANN, invite_voter());
         assert_eq!(refusal.kind, ErrorKind::NoQuorum);
 
         if members == 1 {
@@ -56,15 +56,15 @@ fn founder_that_has_lost_its_state_decides_nothing_until_a_member_returns_or_it_
             hosts.start(BOB, Start::Resume);
         }
         hosts.run(60 * SECOND);
-        assert_eq!(hosts.ok(ANN, api::GetStatus::new()).members, members);
-        hosts.ok(ANN, super::invite_voter());
+        assert_eq!(hosts.status(ANN).members, members);
+        hosts.ok(ANN, invite_voter());
     }
 }
 
 #[test]
 fn start_in_another_community_is_refused() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, super::invite_voter());
+    let invitation = hosts.ok(ANN, invite_voter());
     hosts.start(BOB, create());
     hosts.start(CAT, fixed(3));
     hosts.run(SECOND);
@@ -98,7 +98,7 @@ fn start_in_another_community_is_refused() {
 fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
     let mut hosts = Hosts::founder();
     hosts.start(CAT, create());
-    let [first, second] = [CAT, ANN].map(|bot| hosts.ok(bot, super::invite_voter()));
+    let [first, second] = [CAT, ANN].map(|bot| hosts.ok(bot, invite_voter()));
     hosts.crash(CAT);
     hosts.start(BOB, join(&first));
     hosts.run(SECOND);
@@ -111,14 +111,10 @@ fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
 fn state_of_newer_version_is_refused() {
     let mut hosts = Hosts::founder();
     hosts.run(SECOND);
-    let contents = [
-        &[interbot::StorageItem::FORMAT_VERSION + 1][..],
-        id(ANN).as_bytes(),
-    ]
-    .concat();
+    let contents = [&[StorageItem::FORMAT_VERSION + 1][..], id(ANN).as_bytes()].concat();
     let checksum =
         interbot::internal::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
-    let item = interbot::StorageItem {
+    let item = StorageItem {
         key: "future".into(),
         value: [&contents, &checksum[..8]].concat().into(),
     };
@@ -309,7 +305,7 @@ fn corrupted_settings_cost_a_voted_community_only_a_warning() {
     assert!(
         matches!(&events[0], Event::Warning(warning) if warning.kind == WarningKind::StorageCorrupted)
     );
-    assert!(hosts.ok(BOB, api::GetStatus::new()).is_member);
+    assert!(hosts.status(BOB).is_member);
 }
 
 #[test]
@@ -330,12 +326,12 @@ fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
         hosts.net.erase_items(at(BOB), b"addresses/");
         hosts.crash(ANN);
         hosts
-            .open(BOB, interbot::Options::default())
+            .open(BOB, Options::default())
             .expect("the bot resumes");
         hosts.start(ANN, Start::Resume);
         hosts.ok(BOB, api::Ready::default());
         assert_eq!(hosts.dials(BOB)[0], ("ann".into(), false));
-        assert_eq!(hosts.ok(BOB, api::GetStatus::new()).bot, named(BOB));
+        assert_eq!(hosts.status(BOB).bot, named(BOB));
         assert!(hosts.ok(BOB, api::GetMember::new("ann")).is_linked);
     }
 }
@@ -352,10 +348,10 @@ fn address_from_gossip_is_untrusted() {
 #[test]
 fn writes_right_after_join_wait_for_admission_and_keep_their_order() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, super::invite_voter());
+    let invitation = hosts.ok(ANN, invite_voter());
     hosts.start(BOB, join(&invitation));
     let writes = ["cold", "warm", "hot"].map(|value| hosts.send(BOB, put("tea", json(value))));
-    let invite = hosts.send(BOB, super::invite_voter());
+    let invite = hosts.send(BOB, invite_voter());
     for request in writes.into_iter().chain([invite]) {
         assert_eq!(hosts.failure(BOB, request), None);
     }
@@ -393,7 +389,7 @@ fn request_of_an_applicant_waits_ten_seconds_for_the_admission() {
 #[test]
 fn unreachable_inviter_is_named_in_events_and_errors() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, super::invite_voter());
+    let invitation = hosts.ok(ANN, invite_voter());
     hosts.crash(ANN);
     hosts.start(BOB, join(&invitation));
     let events = hosts.send(BOB, api::Events::new());
@@ -438,7 +434,7 @@ fn ready_fails_if_invitation_has_expired() {
 fn ready_implies_that_existing_data_has_arrived() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("tea", blob('t')));
-    let invitation = hosts.ok(ANN, super::invite_voter());
+    let invitation = hosts.ok(ANN, invite_voter());
     hosts.start(BOB, join(&invitation));
     hosts.ok(BOB, api::Ready::default());
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
@@ -508,7 +504,7 @@ fn new_addresses_reach_invitations_and_other_members() {
     let mut hosts = Hosts::pair();
     let addresses = vec!["ann.example.org:7700".to_string(), "a".repeat(100)];
     hosts.ok(ANN, api::SetAddresses::new(addresses.clone()));
-    assert_eq!(hosts.ok(ANN, super::invite_voter()).addresses, addresses);
+    assert_eq!(hosts.ok(ANN, invite_voter()).addresses, addresses);
     hosts.run(3 * SECOND);
     assert_eq!(
         hosts.ok(BOB, api::GetMember::new("ann")).addresses,
@@ -517,7 +513,7 @@ fn new_addresses_reach_invitations_and_other_members() {
 
     hosts.ok(ANN, api::SetAddresses::new(Vec::new()));
     assert_eq!(
-        hosts.error(ANN, super::invite_voter()).kind,
+        hosts.error(ANN, invite_voter()).kind,
         ErrorKind::InvalidState
     );
 }
@@ -528,7 +524,7 @@ fn wall_clock_follows_the_host() {
     hosts.net.set_clock_offset(at(ANN), 3_600_000);
     let expected = interbot::Now {
         instant: hosts.net.now(),
-        wall: interbot::UnixMillis(interbot::sim::Network::START_TIME.0 + 3_600_000),
+        wall: UnixMillis(Network::START_TIME.0 + 3_600_000),
     };
     assert_eq!(hosts.ok(ANN, api::GetTime::new()), expected);
 }
@@ -554,7 +550,7 @@ fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
         hosts.open(bot, options).expect("the options are valid");
     }
     hosts.run(90 * SECOND);
-    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).links, 2);
+    assert_eq!(hosts.status(ANN).links, 2);
     assert_eq!([BOB, CAT].map(|bot| hosts.dials(bot).len()), [1, 1]);
 }
 
@@ -573,10 +569,7 @@ fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
         ErrorKind::InvalidArgument
     );
 
-    for (cutoff_at, value) in [
-        (None, Some(json("hot"))),
-        (Some(interbot::UnixMillis(0)), None),
-    ] {
+    for (cutoff_at, value) in [(None, Some(json("hot"))), (Some(UnixMillis(0)), None)] {
         let mut options = options(ANN, fixed(1));
         options.former_members = vec![api::FormerBot::new(id(BOB)).with_cutoff_at(cutoff_at)];
         hosts.open(ANN, options).expect("every author is listed");
@@ -599,6 +592,6 @@ fn fixed_quota_is_stored_and_must_not_evict_entries() {
     }
     hosts.run(SECOND);
     hosts.start(ANN, Start::Resume);
-    let quota = hosts.ok(ANN, api::GetStatus::new()).quota;
+    let quota = hosts.status(ANN).quota;
     assert_eq!((quota.entries, quota.max_entries), (3, 2));
 }

@@ -21,11 +21,8 @@ fn start(invitation: &Invitation, items: Vec<StorageItem>) -> (Host, LinkId) {
 
 /// Opens the link of the dial `id`, as the key `seed`.
 fn answer(node: &mut Host, community: CommunityId, id: LinkId, seed: u8) -> ScriptedPeer {
-    let config = Arc::new(LinkConfig::new(&identity(seed), community));
-    let link = Link::accept(config, T0, [seed; 32], ChannelBinding::None).into();
-    let mut peer = ScriptedPeer { link, id };
-    node.input(T0, Input::Dialled(id, ChannelBinding::None));
-    exchange(node, &mut peer, T0);
+    let config = LinkConfig::new(&identity(seed), community);
+    let mut peer = answer_as(node, id, config, seed);
     assert_eq!(peer.link.admit(T0, &mut ChallengeCache::default()), Ok(()));
     exchange(node, &mut peer, T0);
     peer
@@ -51,8 +48,7 @@ fn restart_with_fallbacks(invitation: &Invitation) -> (Host, LinkId) {
 
 /// Lets a dial fail, and returns the dials that follow at once.
 fn fail(node: &mut Host, link: LinkId) -> Vec<LinkId> {
-    node.input(T0, Input::Disconnected(link));
-    node.drain(T0).dialled
+    end(node, link).dialled
 }
 
 #[test]

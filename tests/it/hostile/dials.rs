@@ -118,8 +118,7 @@ fn dial_to_already_connected_peer_is_deferred_until_existing_link_closes() {
     assert_eq!(node.links().count(), 1);
     node.input(at(1), Input::Disconnected(scripted.id));
     let retry = retry_at(&node.drain(at(1)));
-    node.input(retry, Input::Timeout);
-    assert_eq!(node.drain(retry).dialled.len(), 1);
+    assert_eq!(run_timers(&mut node, retry).dialled.len(), 1);
 }
 
 /// Returns the only member of a community, which has addresses for the keys 2 to 7.
@@ -135,36 +134,13 @@ fn admit(node: &mut Host, seed: u8) -> Vec<LinkId> {
     decide(node, api::ProposedChange::admit(id(seed), None, "")).dialled
 }
 
-fn end(node: &mut Host, link: LinkId) -> Drained {
-    node.input(T0, Input::Disconnected(link));
-    node.drain(T0)
-}
-
-fn config_of(node: &Host, seed: u8) -> LinkConfig {
-    let ledger = node.ledger().expect("the node has a ledger");
-    LinkConfig::new(&identity(seed), ledger.genesis().community())
-}
-
-/// Answers the dial `id` as the key 2, and refuses the node as unknown. Returns the kind of link
+/// Answers the dial `id` as the key 2, and refuses the node with `code`. Returns the kind of link
 /// that it has asked for.
-fn refuse(node: &mut Host, id: LinkId) -> LinkKind {
-    let link = Link::accept(
-        Arc::new(config_of(node, 2)),
-        T0,
-        [5; 32],
-        ChannelBinding::None,
-    )
-    .into();
-    let mut peer = ScriptedPeer { link, id };
-    node.input(T0, Input::Dialled(id, ChannelBinding::None));
-    exchange(node, &mut peer, T0);
+fn refuse(node: &mut Host, id: LinkId, code: CloseCode) -> LinkKind {
+    let mut peer = answer_as(node, id, config_of(node, 2), 5);
     let kind = peer.link.peer().expect("the node has authenticated").kind;
 
-    assert_eq!(
-        peer.link
-            .refuse(T0, CloseCode::UnknownMember, Duration::ZERO),
-        Ok(())
-    );
+    assert_eq!(peer.link.refuse(T0, code, Duration::ZERO), Ok(()));
     exchange(node, &mut peer, T0);
     kind
 }
@@ -181,18 +157,7 @@ fn dial_on_branch(node: &mut Host, seed: u8, height: u32, block: [u8; 32]) -> Sc
     let config = config_of(node, seed)
         .with_params(params)
         .expect("there are no credentials");
-    let link = Link::dial(
-        Arc::new(config),
-        T0,
-        [seed; 32],
-        ChannelBinding::None,
-        id(1),
-    )
-    .into();
-    let mut peer = ScriptedPeer {
-        link,
-        id: node.accept(T0),
-    };
+    let mut peer = accept_from(node, config, seed);
     exchange(node, &mut peer, T0);
     peer
 }
@@ -247,13 +212,16 @@ fn backoff_and_refusal_of_a_member_are_forgotten_only_at_its_removal() {
         let mut node = node_with_addresses();
         admit(&mut node, 10);
         let link = admit(&mut node, 2)[0];
-        refuse(&mut node, link);
+        refuse(&mut node, link, CloseCode::UnknownMember);
 
         assert_eq!(remove(&mut node, removed).dialled, []);
         let mut dialled = admit(&mut node, removed);
         assert_eq!(dialled.len(), dials);
         dialled.extend(run_timers(&mut node, at(2_000)).dialled);
-        assert_eq!(refuse(&mut node, dialled[0]), kind);
+        assert_eq!(
+            refuse(&mut node, dialled[0], CloseCode::UnknownMember),
+            kind
+        );
     }
 }
 
@@ -299,7 +267,10 @@ fn outdated_node_asks_for_a_restricted_link() {
     options.peers = vec![(id(2), "somewhere".into())];
     let mut node = outdated_node(options);
     let link = run_timers(&mut node, at(2_000)).dialled[0];
-    assert_eq!(refuse(&mut node, link), LinkKind::Restricted);
+    assert_eq!(
+        refuse(&mut node, link, CloseCode::UnknownMember),
+        LinkKind::Restricted
+    );
 }
 
 #[test]
@@ -462,25 +433,14 @@ fn member_that_has_relayed_a_forgery_is_not_dialled_during_its_penalty() {
 #[test]
 fn refusal_as_an_unknown_member_makes_only_the_next_dial_a_restricted_one() {
     let mut node = sole_voter(&[2]);
-    let community = node.ledger().unwrap().genesis().community();
-    let config = Arc::new(LinkConfig::new(&identity(2), community));
     for (kind, refusal) in [
         (LinkKind::Member, CloseCode::Full),
         (LinkKind::Member, CloseCode::UnknownMember),
         (LinkKind::Restricted, CloseCode::UnknownMember),
         (LinkKind::Member, CloseCode::Full),
     ] {
-        let link = Link::accept(config.clone(), T0, [5; 32], ChannelBinding::None).into();
-        let mut peer = ScriptedPeer {
-            link,
-            id: dial(&mut node, 2),
-        };
-        node.input(T0, Input::Dialled(peer.id, ChannelBinding::None));
-        exchange(&mut node, &mut peer, T0);
-        assert_eq!(peer.link.peer().unwrap().kind, kind);
-
-        peer.link.refuse(T0, refusal, Duration::ZERO).unwrap();
-        exchange(&mut node, &mut peer, T0);
+        let link = dial(&mut node, 2);
+        assert_eq!(refuse(&mut node, link, refusal), kind);
     }
 }
 

@@ -23,8 +23,7 @@ fn peer_that_stops_reading_is_disconnected_even_if_timers_fire_late() {
         let stalled_peer = connect(&mut node, 2);
         while publish(&mut node, &[7; 10_000], None) {}
         let closed = (1..30).find_map(|tick| {
-            node.input(at(tick * 4_000), Input::Timeout);
-            node.drain(at(tick * 4_000))
+            run_timers(&mut node, at(tick * 4_000))
                 .closed
                 .contains(&stalled_peer.id)
                 .then_some(tick * 4_000)
@@ -67,8 +66,7 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
             wake_at: Some(at(200))
         }
     );
-    node.input(at(200), Input::Timeout);
-    assert_eq!(node.drain(at(200)).resumed, [scripted.id]);
+    assert_eq!(run_timers(&mut node, at(200)).resumed, [scripted.id]);
     let drained = flood(&mut node, &mut scripted, at(200), 420);
     assert_eq!(drained.reasons(), [PeerError::RateLimitExceeded.into()]);
     assert!(node.links().any(|link| link.link == other.id));
@@ -206,8 +204,7 @@ fn post_beyond_the_rate_limit_is_held_until_the_window_ends() {
     }
     // A bot uses half of the limit, and each 4 KiB post counts as five.
     let answered = [T0, at(9_999), at(10_000)].map(|now| {
-        node.input(now, Input::Timeout);
-        let responses = node.drain(now).responses;
+        let responses = run_timers(&mut node, now).responses;
         responses.values().filter(|result| result.is_ok()).count()
     });
     assert_eq!(answered, [10, 0, 1]);
@@ -257,10 +254,7 @@ fn link_does_not_time_out_while_reading_is_paused() {
         exchange(&mut node, &mut scripted, T0).0.paused,
         [scripted.id]
     );
-    let mut tick = |second: u64| {
-        node.input(at(second * 1000), Input::Timeout);
-        node.drain(at(second * 1000))
-    };
+    let mut tick = |second: u64| run_timers(&mut node, at(second * 1000));
     for second in 1..40 {
         assert_eq!(tick(second).closed, [], "second {second}");
     }
@@ -394,8 +388,7 @@ fn waking_from_system_sleep_with_unsent_messages_closes_no_link() {
     for _ in 0..4 {
         assert!(publish(&mut node, &[7; 20_000], None));
     }
-    node.input(at(3_600_000), Input::Timeout);
-    let drained = node.drain(at(3_600_000));
+    let drained = run_timers(&mut node, at(3_600_000));
     assert_eq!(drained.reasons(), []);
     assert!(node.links().any(|link| link.link == slow.id));
 }

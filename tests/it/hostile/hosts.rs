@@ -203,8 +203,7 @@ fn post_is_held_until_output_queue_drains() {
         panic!("the second post is held")
     };
     assert!(now < at(100));
-    node.input(now, Input::Timeout);
-    let responses = node.drain(now).responses;
+    let responses = run_timers(&mut node, now).responses;
     assert!(responses[&posts[1]].is_ok());
 }
 

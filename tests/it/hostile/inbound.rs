@@ -41,8 +41,7 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
         ),
         "{drained:?}"
     );
-    node.input(at(6_000), Input::Timeout);
-    let drained = node.drain(at(6_000));
+    let drained = run_timers(&mut node, at(6_000));
     assert_eq!(
         drained.reasons(),
         vec![PeerError::HandshakeTimeout.into(); 256]
@@ -85,8 +84,7 @@ fn flood_of_replayed_handshake_requests_does_not_lock_out_members() {
             assert!(has_opened(&steps), "at {ms} ms");
             node.request(now, disconnect_request(3));
         }
-        node.input(now, Input::Timeout);
-        node.drain(now);
+        run_timers(&mut node, now);
     }
 }
 
@@ -217,8 +215,7 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
     // The first link stays if it answers the probe, and is closed within ten seconds if it does
     // not.
     exchange(&mut node, &mut first, T0);
-    node.input(at(9_000), Input::Timeout);
-    assert_eq!(node.drain(at(9_000)).closed, []);
+    assert_eq!(run_timers(&mut node, at(9_000)).closed, []);
     connect_at(&mut node, 2, 98, at(9_000));
     for second in 10..=19 {
         node.input(at(second * 1000), Input::Timeout);

@@ -178,6 +178,16 @@ fn encoded(post: &Post) -> Vec<u8> {
     post.message().to_vec()
 }
 
+/// Poses as the bot with `config` at the other end of the dial `id`. Runs the handshake until the
+/// test has to accept or refuse the node.
+fn answer_as(node: &mut Host, id: LinkId, config: LinkConfig, link_seed: u8) -> ScriptedPeer {
+    let link = Link::accept(Arc::new(config), T0, [link_seed; 32], ChannelBinding::None).into();
+    let mut peer = ScriptedPeer { link, id };
+    node.input(T0, Input::Dialled(id, ChannelBinding::None));
+    exchange(node, &mut peer, T0);
+    peer
+}
+
 /// Makes the node dial bot 2, and poses as that bot. Runs the handshake until the test has to accept
 /// or refuse the node.
 fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
@@ -241,6 +251,25 @@ fn invite(node: &mut Host) -> Invitation {
     }
 }
 
+fn end(node: &mut Host, link: LinkId) -> Drained {
+    node.input(T0, Input::Disconnected(link));
+    node.drain(T0)
+}
+
+fn config_of(node: &Host, seed: u8) -> LinkConfig {
+    let ledger = node.ledger().expect("the node has a ledger");
+    LinkConfig::new(&identity(seed), ledger.genesis().community())
+}
+
+/// Opens a stream to `node`, and returns the peer with `config` before it has sent anything.
+fn accept_from(node: &mut Host, config: LinkConfig, link_seed: u8) -> ScriptedPeer {
+    let seed = [link_seed; 32];
+    ScriptedPeer {
+        link: Link::dial(Arc::new(config), T0, seed, ChannelBinding::None, id(1)).into(),
+        id: node.accept(T0),
+    }
+}
+
 /// Opens a stream from the key `seed` to `node`, and returns the peer before it has sent anything.
 fn accept(
     node: &mut Host,
@@ -252,25 +281,10 @@ fn accept(
     let credentials = hash.as_ref().map_or(&[][..], |hash| hash);
     let mut params = PeerParams::default();
     params.credentials = Bytes::copy_from_slice(credentials);
-    let community = node
-        .ledger()
-        .expect("the node has a ledger")
-        .genesis()
-        .community();
-    let config = LinkConfig::new(&identity(seed), community)
+    let config = config_of(node, seed)
         .with_params(params)
         .expect("the credentials fit");
-    let binding = ChannelBinding::None;
-    ScriptedPeer {
-        link: TestLink::from(Link::dial(
-            Arc::new(config.with_kind(kind)),
-            T0,
-            [seed; 32],
-            binding,
-            id(1),
-        )),
-        id: node.accept(T0),
-    }
+    accept_from(node, config.with_kind(kind), seed)
 }
 
 /// Runs a handshake from the key `seed`, and returns the peer and code of each link that `node`

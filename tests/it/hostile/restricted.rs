@@ -175,13 +175,8 @@ pub(super) fn outdated_node_keeps_only_the_newest_link_of_a_member_and_only_for_
         assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
     }
 
-    let community = node.ledger().unwrap().genesis().community();
-    let config = Arc::new(LinkConfig::new(&identity(2), community));
-    let link = Link::dial(config, T0, [99; 32], ChannelBinding::None, id(1)).into();
-    let mut newest = ScriptedPeer {
-        link,
-        id: node.accept(T0),
-    };
+    let config = config_of(&node, 2);
+    let mut newest = accept_from(&mut node, config, 99);
     assert_eq!(
         exchange(&mut node, &mut newest, T0).0.reasons(),
         [CloseReason::Local(CloseCode::Replaced)]

@@ -110,10 +110,8 @@ fn overlay_stops_dialling_after_shutdown() {
     let mut options = fixed_members(&[1, 2, 3, 4, 5, 6]);
     options.peers = (2..=6).map(|seed| (id(seed), seed.to_string())).collect();
     let mut node = Host::start(options, 1, 9);
-    node.input(at(5_000), Input::Timeout);
-    node.drain(at(5_000));
+    run_timers(&mut node, at(5_000));
     assert!(node.links().count() > 0, "the node dials");
     node.input(at(5_000), Input::ShutDown);
-    node.input(at(65_000), Input::Timeout);
-    assert_eq!(node.drain(at(65_000)).dialled, []);
+    assert_eq!(run_timers(&mut node, at(65_000)).dialled, []);
 }

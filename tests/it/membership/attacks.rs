@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use interbot::UnixMillis;
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    Bootstrap, CheckpointPreview, GossipItem, InvitationOptions, MembershipEvent,
-    MembershipMessage, SlotPriority, Token,
+    Bootstrap, CheckpointPreview, GossipItem, InvitationOptions, MembershipEvent, SlotPriority,
+    Token,
 };
 use interbot::membership::{BlockId, Change, Checkpoint, Choice, Departure, MemberRole};
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission};
+use super::subject::status;
 
 /// Makes `bot` the only voter on its own ledger.
 fn recover_alone(community: &mut Community, bot: usize) {
@@ -62,14 +63,11 @@ fn outsiders_that_claim_a_longer_ledger_do_not_delay_block_sync() {
     }
     let (key, cutoff) = (community.id(0), UnixMillis(0));
     community.submit(1, Change::Remove { key, cutoff });
-    let claim = MembershipMessage::Status {
-        tip: Checkpoint {
-            height: u64::MAX,
-            id: BlockId([1; 32]),
-        },
-        round: 0,
-        resend: false,
+    let tip = Checkpoint {
+        height: u64::MAX,
+        id: BlockId([1; 32]),
     };
+    let claim = status(tip, 0);
     for &outsider in &outsiders {
         community.send(outsider, 3, &claim);
     }
@@ -96,11 +94,7 @@ fn voter_that_has_left_supplies_the_block_of_its_departure() {
         .expect("the request is valid");
     // Bot 0 commits first only because its peer announces a later round (M-28.4).
     community.run_for(10 * SECOND);
-    let status = MembershipMessage::Status {
-        tip: community.ledger(1).tip(),
-        round: 1,
-        resend: false,
-    };
+    let status = status(community.ledger(1).tip(), 1);
     community.send(1, 0, &status);
     community.run_until(MINUTE, |community| community.height(0) == 1);
     community.unlink(0, 1);

@@ -18,6 +18,7 @@ use interbot::sim::InsecureCrypto;
 use zeroize::Zeroizing;
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission, vote_item};
+use super::subject::status;
 
 const VOTERS: usize = 100;
 /// The number of honest voters, which is the quorum. They have the lowest bot numbers.
@@ -89,11 +90,7 @@ fn community(running: usize) -> Community {
     }
     community.take_over(ATTACKER);
     for committed in ledger.blocks_after(0) {
-        let status = MembershipMessage::Status {
-            tip: ledger.tip(),
-            round: 0,
-            resend: false,
-        };
+        let status = status(ledger.tip(), 0);
         for message in [
             status,
             MembershipMessage::Blocks(vec![committed.encoded().into()]),

@@ -27,15 +27,7 @@ fn claim_high_tip(community: &mut Community, bot: usize, access: LinkAccess) {
         height: u64::MAX,
         id: BlockId([1; 32]),
     };
-    community.send(
-        bot,
-        0,
-        &MembershipMessage::Status {
-            tip,
-            round: 0,
-            resend: false,
-        },
-    );
+    community.send(bot, 0, &status(tip, 0));
 }
 
 fn block_requests(community: &Community, bot: usize) -> usize {

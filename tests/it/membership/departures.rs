@@ -46,12 +46,7 @@ fn with_decided_departure(voters: usize) -> Community {
 
 /// Sends the leaver a STATUS in the name of `from`.
 fn announce(community: &mut Community, from: usize, tip: Checkpoint, round: u32) {
-    let resend = false;
-    community.send(
-        from,
-        LEAVER,
-        &MembershipMessage::Status { tip, round, resend },
-    );
+    community.send(from, LEAVER, &status(tip, round));
 }
 
 /// Replaces the link between the leaver and `bot`, which then fetches the precommits that it lacks.

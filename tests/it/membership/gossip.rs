@@ -172,15 +172,7 @@ fn items_for_another_tip_are_ignored() {
     let mut community = lone_bot();
     let mut tip = community.ledger(0).tip();
     tip.height += 1;
-    community.send(
-        1,
-        0,
-        &MembershipMessage::Status {
-            tip,
-            round: 0,
-            resend: false,
-        },
-    );
+    community.send(1, 0, &status(tip, 0));
     community.send(1, 0, &bogus_offer(GossipLane::Mempool, 0..1));
     community.run_for(SECOND);
     assert_eq!(

@@ -33,8 +33,11 @@ use interbot::membership::{
 };
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
-pub(super) use interbot_testkit::network::Simulation;
 use interbot_testkit::network::{Input, Link, LinkConfig, TestNetwork};
+
+use super::subject::status;
+
+pub(super) use interbot_testkit::network::Simulation;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
@@ -468,11 +471,7 @@ impl Community {
         to: usize,
         items: impl IntoIterator<Item = GossipItem>,
     ) {
-        let status = MembershipMessage::Status {
-            tip: self.ledger(to).tip(),
-            round: 0,
-            resend: false,
-        };
+        let status = status(self.ledger(to).tip(), 0);
         self.send(from, to, &status);
         let mut lanes = GossipLane::ALL.map(|_| Vec::new());
         for item in items {

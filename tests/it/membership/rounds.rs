@@ -8,14 +8,14 @@ use interbot::internal::protocol::membership::consensus::{
     ConsensusMessage, ConsensusVote, Polka, RoundStep, Statement,
 };
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, GossipItem, MembershipMessage, MembershipViolation, QuorumSignatures,
-    Recovery, Transaction,
+    Block, BlockBody, GossipItem, MembershipViolation, QuorumSignatures, Recovery, Transaction,
 };
 use interbot::membership::{Change, Choice, InvalidBlock, MemberRole, ProposalOutcome, Rules};
 
 use super::harness::{
     Community, DAY, MINUTE, SECOND, Simulation, admission, has_proposal, proposal_item, vote_item,
 };
+use super::subject::status;
 
 /// Returns the round in which `bot` committed its first block.
 fn first_commit_round(community: &Community, bot: usize) -> Option<u32> {
@@ -260,11 +260,7 @@ fn leader_proposes_the_block_of_a_polka_that_arrived_after_its_round() {
         community.offer(2, 0, [item]);
         community.run_for(SECOND / 10);
     }
-    let status = MembershipMessage::Status {
-        tip: state.tip(),
-        round: 3,
-        resend: false,
-    };
+    let status = status(state.tip(), 3);
     community.send(2, 0, &status);
     community.run_for(SECOND / 10);
     let expected = proposal_item(community.sign_proposal(0, 3, Some(0), &block));

@@ -195,15 +195,8 @@ impl Subject {
         for peer in members.into_iter().filter(|peer| *peer != local) {
             self.link(peer, LinkAccess::Member);
             self.announce(peer, self.ledger().tip());
-            self.receive(
-                peer,
-                MembershipMessage::Have {
-                    lane: GossipLane::Consensus,
-                    ids: Vec::new(),
-                    is_complete: true,
-                },
-            )
-            .expect("an empty offer is valid");
+            self.receive(peer, have(&[]))
+                .expect("an empty offer is valid");
         }
     }
 
@@ -229,15 +222,8 @@ impl Subject {
     }
 
     pub(super) fn announce(&mut self, peer: usize, tip: Checkpoint) {
-        self.receive(
-            peer,
-            MembershipMessage::Status {
-                tip,
-                round: 0,
-                resend: false,
-            },
-        )
-        .expect("any status is valid");
+        self.receive(peer, status(tip, 0))
+            .expect("any status is valid");
     }
 
     /// Offers the encoded `item`, which may be malformed, and delivers it on request. Panics if the

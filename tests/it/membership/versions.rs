@@ -14,6 +14,7 @@ use interbot::membership::*;
 use interbot::{ChannelBinding, LinkId, Now, Options, Start, UsageError};
 
 use super::fixture::{Chain, KEYS, key};
+use super::subject::status;
 use crate::host::{Host, T0, WALL_T0};
 use crate::hostile::{ScriptedPeer, exchange};
 
@@ -22,14 +23,6 @@ const NOW: Now = Now {
     wall: WALL_T0,
 };
 const LINK: LinkId = LinkId(1);
-
-fn status(tip: Checkpoint) -> MembershipMessage {
-    MembershipMessage::Status {
-        tip,
-        round: 0,
-        resend: false,
-    }
-}
 
 #[test]
 fn applicant_that_receives_a_later_genesis_needs_an_upgrade() {
@@ -49,7 +42,8 @@ fn applicant_that_receives_a_later_genesis_needs_an_upgrade() {
         let (mut bot, _) =
             Membership::start(NOW, bootstrap.clone(), &KEYS[1].1, &crypto, []).unwrap();
         bot.handle_link_up(NOW, LINK, key(0), LinkAccess::Restricted);
-        bot.handle_message(NOW, LINK, status(ledger.tip())).unwrap();
+        bot.handle_message(NOW, LINK, status(ledger.tip(), 0))
+            .unwrap();
         while bot.next_message(LINK).is_some() {}
         let genesis = MembershipMessage::Blocks(vec![vec![0, version, 0xff].into()]);
         assert_eq!(bot.handle_message(NOW, LINK, genesis).is_ok(), version == 2);
@@ -68,7 +62,7 @@ fn upgraded_community() -> (Genesis, [Bytes; 2]) {
     let blocks = chain.ledger.blocks_after(0).map(|it| it.encoded().into());
     let blocks = blocks.chain([Bytes::from_static(b"version 2")]).collect();
     let messages = [
-        status(chain.ledger.tip()),
+        status(chain.ledger.tip(), 0),
         MembershipMessage::Blocks(blocks),
     ];
     let messages = messages.map(|message| {

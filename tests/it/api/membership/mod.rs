@@ -30,7 +30,7 @@ fn find(hosts: &mut Hosts, member: &str) -> Result<interbot::BotId, ErrorKind> {
 fn third_bot_is_invited_by_second_and_voted_in() {
     let mut hosts = Hosts::pair();
     let events = hosts.subscribe(ANN, api::Events::new());
-    let invitation = hosts.ok(BOB, super::invite_voter());
+    let invitation = hosts.ok(BOB, invite_voter());
     hosts.start(CAT, join(&invitation));
     let ready = hosts.send(CAT, api::Ready::default());
     hosts.run(20 * SECOND);
@@ -99,7 +99,7 @@ fn join_request_of_learner_supplies_name_and_reason() {
     );
     hosts.ok(ANN, propose);
     hosts.ok(CAT, api::Ready::default());
-    assert_eq!(hosts.ok(CAT, api::GetStatus::new()).bot, named(CAT));
+    assert_eq!(hosts.status(CAT).bot, named(CAT));
     assert_eq!(hosts.ok(ANN, api::GetProposal::new("2")).reason, "hello");
 }
 
@@ -112,11 +112,11 @@ fn member_is_renamed_by_vote_and_keeps_its_role() {
     hosts.ok(BOB, api::Ready::default());
     let rename = |member: &str, name: &str| api::Propose::new(ProposedChange::rename(member, name));
     for (bot, old, new) in [(BOB, "bob", "rob"), (ANN, "ann", "anna")] {
-        let role = hosts.ok(bot, api::GetStatus::new()).status;
+        let role = hosts.status(bot).status;
         let message = hosts.ok(ANN, rename(old, new)).message;
         assert!(message.contains("proposes to rename"), "{message}");
         hosts.run(10 * SECOND);
-        let status = hosts.ok(bot, api::GetStatus::new());
+        let status = hosts.status(bot);
         assert_eq!((&status.bot.name[..], status.status), (new, role));
     }
     let refused = ["", "rob"].map(|name| hosts.error(ANN, rename("rob", name)).kind);
@@ -171,10 +171,7 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     let started = hosts.net.now();
     let receipt = hosts.ok(ANN, amendment());
     assert_eq!((receipt.proposal, hosts.net.now()), (None, started));
-    assert_eq!(
-        hosts.error(ANN, super::invite_voter()).kind,
-        ErrorKind::NoQuorum
-    );
+    assert_eq!(hosts.error(ANN, invite_voter()).kind, ErrorKind::NoQuorum);
     assert!(
         hosts
             .ok(ANN, api::GetHealth::new())
@@ -203,7 +200,7 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
 fn invite_right_after_restart_waits_for_the_quorum() {
     let mut hosts = Hosts::pair();
     hosts.start(BOB, Start::Resume);
-    hosts.ok(BOB, super::invite_voter());
+    hosts.ok(BOB, invite_voter());
 }
 
 #[test]

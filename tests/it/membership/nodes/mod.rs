@@ -10,9 +10,8 @@ mod voting;
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::bytes::BytesMut;
-
 use interbot::api::{self, ErrorKind, InvitedRole, Json, Method, ProposedChange};
+use interbot::bytes::BytesMut;
 use interbot::internal::node::Event;
 use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::internal::protocol::membership::{
@@ -25,6 +24,8 @@ use interbot::membership::{
 };
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
 use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
+
+use super::subject::{have, response_with, status};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -521,19 +522,10 @@ impl Community {
     /// Makes the scripted `adversary` offer a new `item` to all its peers, whose latest block is
     /// `tip`, and answer their requests for it.
     fn gossip(&mut self, adversary: usize, tip: Checkpoint, item: &GossipItem) {
-        let (round, resend, is_complete) = (0, false, true);
-        self.send(adversary, &MembershipMessage::Status { tip, round, resend });
-        let (lane, ids) = (item.lane(), vec![item.id()]);
-        self.send(
-            adversary,
-            &MembershipMessage::Have {
-                lane,
-                ids,
-                is_complete,
-            },
-        );
+        let items = std::slice::from_ref(item);
+        self.send(adversary, &status(tip, 0));
+        self.send(adversary, &have(items));
         self.run(SECOND / 20);
-        let items = vec![item.encoded().into()];
-        self.send(adversary, &MembershipMessage::Items { answered: 1, items });
+        self.send(adversary, &response_with(items));
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use interbot::bytes::Bytes;
 use interbot::internal::wire::MessageKind;
 use interbot::membership::{BlockId, Proof};
-
 use interbot::{Direction, LinkId};
 
 use super::*;
@@ -58,11 +57,7 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
         height: 77,
         id: BlockId([1; 32]),
     };
-    let claim = MembershipMessage::Status {
-        tip,
-        round: 0,
-        resend: false,
-    };
+    let claim = status(tip, 0);
     community.send(thief, &claim);
     community.pass(&honest, community.removal(thief));
     wiretap.take();
