@@ -94,10 +94,11 @@ fn used_modules(text: &str, root: &str) -> Vec<String> {
     });
 
     let mut modules = Vec::new();
-    for path in paths.map(str::trim_start) {
+    // A trailing comma in a group leaves a piece that starts with its brace.
+    for path in paths.map(str::trim_start).filter(|it| !it.starts_with('}')) {
         // Exported macros, whose names start with `__`, can only live at the crate root.
         let name = leading_identifier(path);
-        let is_defined = |keyword| root.contains(&format!("{keyword} {name}"));
+        let is_defined = |keyword| !name.is_empty() && root.contains(&format!("{keyword} {name}"));
         assert!(
             is_defined("mod") || is_defined("fn") || name.starts_with("__"),
             "an import from the crate root hides its module: {path:.60}"
