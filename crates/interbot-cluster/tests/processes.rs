@@ -155,6 +155,14 @@ fn controller(members: &Value) -> &Value {
         .expect("there is a controller")["id"]
 }
 
+#[test]
+#[cfg(unix)]
+fn relay_exits_cleanly_on_sigterm() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut relay = Process::start(dir.path(), &["relay"]);
+    interbot_testkit::process::terminate(&mut relay.child);
+}
+
 /// Runs with the default lease of 30 s.
 #[test]
 #[ignore = "slow; run by .ci/long"]

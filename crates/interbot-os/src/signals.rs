@@ -1,6 +1,7 @@
 //! The signals by which the system asks a process to end.
 
 use std::io;
+use std::time::Duration;
 
 /// Returns a future that completes when the process receives SIGINT, SIGTERM or SIGHUP, or Ctrl-C
 /// on Windows.
@@ -19,10 +20,25 @@ pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
     any_signal(is_hangup_ignored() != Some(true))
 }
 
-/// Like [`shutdown_signal`], but leaves SIGHUP alone on systems other than Linux, so that `nohup`
-/// works there too.
+/// Like [`shutdown_signal`], but ends the process if it still runs 10 s after the signal, as when
+/// nobody reads its output. Outside Linux it leaves SIGHUP alone, so that `nohup` works there too.
 pub fn termination_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    any_signal(is_hangup_ignored() == Some(false))
+    let includes_hangup = is_hangup_ignored() == Some(false);
+
+    // The program's own runtime may be blocked in a write.
+    let watchdog = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let signal = {
+        let _context = watchdog.enter();
+        any_signal(includes_hangup)?
+    };
+    std::thread::spawn(move || {
+        watchdog.block_on(signal);
+        std::thread::sleep(Duration::from_secs(10));
+        std::process::exit(1)
+    });
+    any_signal(includes_hangup)
 }
 
 fn any_signal(includes_hangup: bool) -> io::Result<impl Future<Output = ()> + Send> {

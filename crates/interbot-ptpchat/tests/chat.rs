@@ -334,6 +334,36 @@ fn client_leaves_its_channel_on_sigterm() {
 }
 
 #[test]
+#[cfg(unix)]
+fn sigterm_ends_a_client_whose_output_nobody_reads() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut child = Command::new(env!("CARGO_BIN_EXE_interbot-ptpchat"))
+        .args(["--name", "ann", "--key", "key", "--listen", "127.0.0.1:0"])
+        .current_dir(&dir)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let input = child.stdin.as_mut().unwrap();
+    input.write_all(&b"/help\n".repeat(2_000)).unwrap();
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    output.read_line(&mut String::new()).unwrap();
+    std::thread::sleep(Duration::from_secs(3));
+
+    let pid = child.id().to_string();
+    assert!(
+        Command::new("sh")
+            .args(["-c", "kill $0", &pid])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let (exited, exit) = channel();
+    std::thread::spawn(move || exited.send(child.wait().unwrap()));
+    assert!(exit.recv_timeout(EVENT_TIMEOUT).is_ok());
+}
+
+#[test]
 fn dialled_address_that_does_not_respond_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
