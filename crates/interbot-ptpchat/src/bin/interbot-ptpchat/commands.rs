@@ -5,7 +5,6 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use interbot::api::{Error, ErrorKind};
-use interbot_os::files::{self, Access};
 use interbot_ptpchat::{Attachment, ChannelSummary, Guid, MAX_ATTACHMENT_BYTES};
 use serde_json::{Value, json};
 
@@ -223,11 +222,12 @@ impl Chat {
         } else {
             path.trim()
         };
-        let write = |out: &mut File| out.write_all(file.data());
-        files::write_new(Path::new(path), Access::Usual, write).map_err(|error| {
-            io_error(format!("cannot save {path}: {error}"))
-                .with_hint(format!("name another file: /save {number} FILE"))
-        })?;
+        File::create_new(path)
+            .and_then(|mut out| out.write_all(file.data()))
+            .map_err(|error| {
+                io_error(format!("cannot save {path}: {error}"))
+                    .with_hint(format!("name another file: /save {number} FILE"))
+            })?;
 
         Ok(Reply::Event {
             name: "saved",
