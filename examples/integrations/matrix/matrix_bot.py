@@ -109,14 +109,18 @@ class MatrixBot:
     async def read_messages(self) -> None:
         while True:
             since = self.client.next_batch
+            # If a group shrinks to two during an outage, its earlier messages are not private.
+            groups = {key for key, room in self.client.rooms.items() if not is_private(room)}
             response = await self.sync(timeout=30_000)
             for room_id, news in response.rooms.join.items():
                 events = news.timeline.events
                 if news.timeline.limited and news.timeline.prev_batch:
                     events = await self.read_gap(room_id, since, news.timeline.prev_batch) + events
+                room = self.client.rooms[room_id]
+                private = is_private(room) and room_id not in groups
                 for event in events:
                     if isinstance(event, nio.RoomMessageText) and self.is_recent(event):
-                        await self.on_message(self.client.rooms[room_id], event)
+                        await self.on_message(room, event, private)
 
     async def read_gap(self, room_id: str, since: str, until: str) -> list[nio.Event]:
         """Returns the events that a sync has left out, oldest first, as far as they are recent."""
@@ -153,19 +157,19 @@ class MatrixBot:
         with contextlib.suppress(interbot.StoppedError, interbot.NotFoundError):
             await self.api.chat_update_channel(network=NETWORK, channel=channel)
 
-    async def on_message(self, room, event):
+    async def on_message(self, room, event, private):
         level = room.power_levels.get_user_level(event.sender)
         has_power = level >= 50 or event.sender in self.creators.get(room.room_id, [])
-        role = "trusted" if has_power and not is_private(room) else "visitor"
+        role = "trusted" if has_power and not private else "visitor"
         message = ChatMessage(
-            channel=None if is_private(room) else room.room_id,
+            channel=None if private else room.room_id,
             nick=event.sender,
             account=event.sender,
             role="owner" if event.sender in self.owners else role,
             text=event.body,
             id=event.event_id,
         )
-        if is_private(room):
+        if private:
             self.last_rooms[event.sender] = room
         if event.sender != self.client.user_id:
             with contextlib.suppress(interbot.StoppedError):  # The program is restarting.

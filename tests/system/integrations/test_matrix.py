@@ -163,6 +163,28 @@ def test_commands_of_an_outage_are_answered_once_and_those_before_a_start_are_no
     assert ann.notices(room) == ["Learned `tea`.", "tea = hot", "Learned `milk`.", "milk = hot"]
 
 
+def test_chatter_is_no_command_although_the_group_has_since_shrunk_to_two(testbed):
+    url = start_synapse(testbed)
+    ann, mat, bob = [MatrixUser(url, name) for name in ["ann", "mat", "bob"]]
+    invited = {"preset": "private_chat", "invite": ["@mat:localhost", "@bob:localhost"]}
+    room = ann.request("POST", "createRoom", invited)["room_id"]
+    for user in mat, bob:
+        user.request("POST", f"join/{room}", {})
+    start_bot(testbed, url)
+    until(lambda: "is running" in testbed.log("mat"))
+    ann.say(room, "!learn tea = hot")
+    until(lambda: ann.notices(room, "Learned"))
+
+    testbed.processes["mat"].send_signal(signal.SIGSTOP)
+    for text in "hello", "hello", "forget tea":
+        ann.say(room, text)
+    bob.request("POST", f"rooms/{room}/leave", {})
+    ann.say(room, "!karma tea")
+    testbed.processes["mat"].send_signal(signal.SIGCONT)
+    until(lambda: ann.notices(room, "karma"))
+    assert not ann.notices(room, "Forgot")
+
+
 def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
     url, irc_bots = start_synapse(testbed), testbed.community("egg", "tea", "mat")
     for bot in irc_bots:
