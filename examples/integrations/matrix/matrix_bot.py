@@ -8,6 +8,7 @@ import os
 import sys
 import time
 import uuid
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
@@ -81,6 +82,8 @@ class MatrixBot:
         self.created_rooms = {}  # Private rooms that may not have been synced yet, by user.
         self.last_rooms = {}  # The private room in which each user has last written.
         self.creators = {}  # By room. The power levels do not list them.
+        self.send_locks = defaultdict(asyncio.Lock)  # By room, to keep its messages in order.
+        self.sends = set()  # The event loop refers to its tasks only weakly.
 
     async def sync(self, **options: object) -> nio.SyncResponse:
         """Repeats a sync until it succeeds, and notes who has power in each room."""
@@ -143,7 +146,9 @@ class MatrixBot:
 
     async def on_invite(self, room, event):
         if event.state_key == self.client.user_id and event.sender in self.owners:
-            await attempt(self.client.join(room.room_id))
+            joined = await retry("join a room", partial(self.client.join, room.room_id), PAUSES[:3])
+            if isinstance(joined, nio.ErrorResponse):
+                print(f"Cannot join {room.room_id}: {joined}", file=sys.stderr)
             if not event.content.get("is_direct"):
                 await self.announce_bans_in(room)
 
@@ -194,9 +199,16 @@ class MatrixBot:
         # The homeserver recognises a repetition by its transaction id, and posts the message once.
         transaction = str(uuid.uuid4())
         request = partial(self.client.room_send, room_id, "m.room.message", content, transaction)
-        response = room_id and await retry("send a message", request, PAUSES)
+        async with self.send_locks[room_id]:
+            response = room_id and await retry("send a message", request, PAUSES)
         if not isinstance(response, nio.RoomSendResponse):
             print(f"Cannot send a message: {response or 'no private room'}", file=sys.stderr)
+
+    def post(self, *arguments: str | None) -> None:
+        """Sends in the background, so that a failing room does not hold up the others."""
+        task = asyncio.create_task(self.send(*arguments))
+        self.sends.add(task)
+        task.add_done_callback(self.sends.discard)
 
     async def serve(self, events):
         async for event in events:
@@ -207,13 +219,13 @@ class MatrixBot:
                     for owner in self.owners:
                         await self.private_room(owner)
                 case "say" if event.private:
-                    await self.send(await self.private_room(event.target), event.text)
+                    self.post(await self.private_room(event.target), event.text)
                 case "say":
                     msgtype = "m.emote" if event.action else "m.notice"
-                    await self.send(event.target, event.text, msgtype, event.in_reply_to)
+                    self.post(event.target, event.text, msgtype, event.in_reply_to)
                 case "notify_owners":
                     for owner in self.owners:
-                        await self.send(await self.private_room(owner), event.text)
+                        self.post(await self.private_room(owner), event.text)
 
 
 async def main(args):

@@ -259,6 +259,25 @@ def test_send_is_repeated_with_its_transaction_id_unless_it_is_refused(statuses,
     assert transactions[0] and transactions == requests * transactions[:1]
 
 
+def test_stalled_send_holds_up_only_its_own_room():
+    pytest.importorskip("nio")
+    started = []
+
+    async def room_send(room, _type, content, _transaction):
+        started.append(content["body"])
+        await asyncio.Event().wait()
+
+    async def events():
+        for room, text in ("!a", "first"), ("!a", "second"), ("!b", "other"):
+            yield mock.Mock(type="say", private=False, target=room, text=text)
+        await asyncio.sleep(0.1)
+
+    module = runpy.run_path(str(INTEGRATIONS / "matrix/matrix_bot.py"))
+    bot = module["MatrixBot"](mock.Mock(room_send=room_send), mock.Mock(), [])
+    asyncio.run(asyncio.wait_for(bot.serve(events()), 5))
+    assert started == ["first", "other"]
+
+
 def test_bot_backs_off_after_errors_and_exits_when_it_is_signed_out(testbed):
     pytest.importorskip("nio")
     synced = 200, '{"next_batch": "1"}'
