@@ -15,6 +15,11 @@ pytestmark = pytest.mark.integrations
 
 # This adds the mode `j`, which has an argument when it is set.
 JOIN_FLOOD = '<module name="joinflood">'
+# This adds the prefix `a`, whose argument is a nickname.
+ADMIN = (
+    '<module name="customprefix"><customprefix name="admin" letter="a" prefix="&amp;"'
+    ' rank="40000" ranktoset="30000" ranktounset="30000">'
+)
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)
@@ -36,7 +41,7 @@ def test_network_name_at_the_end_of_a_full_line_is_the_same_for_all(testbed, kin
 
 @pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
 def test_trust_follows_the_operator_mode_among_others(testbed, kind):
-    server = InspIrcd(testbed, more=JOIN_FLOOD)
+    server = InspIrcd(testbed, more=JOIN_FLOOD + ADMIN)
     ann = server.ann
     options = {"more": {"abuse.flood.command": False}} if kind == "limnoria" else {}
     getattr(server, kind)("bot", **options)
@@ -45,7 +50,9 @@ def test_trust_follows_the_operator_mode_among_others(testbed, kind):
 
     changes = [("+lo 50", True), ("-lo", False), ("+jo 9:1", True), ("+j-o 8:1", False)]
     changes += [(f"+{14 * 'b'}o {masks}", True), ("+j-v+v-o 7:1 ann ann", False)]
+    changes += [("+aoo al al", True), ("-aoo al al", False)]
     bob = server.user("bob")
+    server.user("al")
     ann.run(f"MODE {CHANNEL} +v ann")
     for number, (modes, is_trusted) in enumerate(changes):
         ann.ask("bot", f"!learn tea{number} = hot", f"tea{number}")
