@@ -655,6 +655,14 @@ def test_unreadable_second_copy_is_rebuilt_and_the_first_is_kept(testbed):
     expect_value([bot.restart()], "tea", "hot")
 
 
+@recipe("The database is damaged")
+def test_lone_bot_starts_after_its_unreadable_database_is_renamed(testbed):
+    [bot] = community(testbed, 1)
+    file, _ = make_unreadable(bot, "items")
+    file.rename(file.with_suffix(".unreadable"))
+    bot.restart().run("put facts tea hot")
+
+
 @recipe("The clock was wrong")
 def test_entries_from_a_fast_clock_are_dated_anew(testbed, size):
     if not (libfaketime := find_libfaketime()):

@@ -566,7 +566,8 @@ impl StateDir {
     fn permit_item_loss(&self, defect: &Defect) -> io::Result<()> {
         self.check_readable(ITEMS, defect)?;
         let is_missing = matches!(defect, Defect::Missing);
-        let was_set_aside = |name| self.file(name, "damaged").exists();
+        let was_set_aside =
+            |name| self.file(name, "damaged").exists() || self.file(name, "unreadable").exists();
 
         // The membership can survive only in the backup.
         let backup = match self.open_intact(BACKUP, Access::ReadOnly)? {
