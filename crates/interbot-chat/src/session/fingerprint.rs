@@ -3,7 +3,7 @@
 //! All bots receive the same bytes, so case and combining marks need no normalisation. But IRC has
 //! no encoding, and bots decode those bytes differently:
 //!
-//! | bytes | eggdrop | Limnoria, the `irc` crate | a bot that assumes Latin-1 |
+//! | bytes | eggdrop | Limnoria, `irc_bot` | a bot that assumes Latin-1 |
 //! | --- | --- | --- | --- |
 //! | `käse` in UTF-8 | `käse` | `käse` | `kÃ¤se` |
 //! | `käse` in Latin-1 | `käse` | `k�se` | `käse` |

@@ -116,10 +116,8 @@ impl<'a> Request<'a> {
     pub(super) fn parse(message: &'a RawValue) -> Result<Self, Response> {
         let invalid = |id: &Option<Raw>, message: &str| {
             let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
-            Err(response(
-                id.as_deref().unwrap_or(RawValue::NULL),
-                Err(error),
-            ))
+            let id = id.as_deref().unwrap_or(RawValue::NULL);
+            Err(response(id, Err(error)))
         };
         let Ok(mut members) = BTreeMap::<String, &RawValue>::deserialize(message) else {
             return invalid(&None, "a request must be an object");

@@ -37,7 +37,7 @@ pub(super) fn register(methods: &mut Methods, migrator: &Migrator, network: &Net
 }
 
 /// Checks the relays that the bot runs, uses or has failed to use. If there are none, a relay that
-/// another member advertises takes their place. The response can take 15 s.
+/// another member advertises takes their place. The response can take over 15 s.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct CheckRelays {}

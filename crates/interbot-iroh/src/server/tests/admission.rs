@@ -29,10 +29,8 @@ async fn connect(
     let mut client = RelayClient::new(relay.clone(), Scope::Trusted);
     client.referral = referral;
     let resolver = client.resolve().await.unwrap();
-    client
-        .connect(key, resolver)
-        .await
-        .map_err(|error| error.to_string())
+    let connected = client.connect(key, resolver).await;
+    connected.map_err(|error| error.to_string())
 }
 
 /// Checks that `relay` refuses a new key for `reason`. A busy computer can cause other errors.
