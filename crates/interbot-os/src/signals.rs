@@ -1,6 +1,7 @@
 //! The signals by which the system asks a process to end.
 
 use std::io;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Returns a future that completes when the process receives SIGINT, SIGTERM or SIGHUP, or Ctrl-C
@@ -24,34 +25,23 @@ pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
 /// nobody reads its output. Outside Linux it leaves SIGHUP alone, so that `nohup` works there too.
 pub fn termination_signal() -> io::Result<impl Future<Output = ()> + Send> {
     let includes_hangup = is_hangup_ignored() == Some(false);
-
-    // The program's own runtime may be blocked in a write.
-    let watchdog = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let signal = {
-        let _context = watchdog.enter();
-        any_signal(includes_hangup)?
-    };
-    std::thread::spawn(move || {
-        watchdog.block_on(signal);
-        std::thread::sleep(Duration::from_secs(10));
-        std::process::exit(1)
-    });
+    std::thread::spawn(move || exit_after_signal(includes_hangup));
     any_signal(includes_hangup)
+}
+
+/// This has a runtime of its own, because the program's may be blocked in a write.
+#[tokio::main(flavor = "current_thread")]
+async fn exit_after_signal(includes_hangup: bool) -> io::Result<()> {
+    any_signal(includes_hangup)?.await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    std::process::exit(1)
 }
 
 fn any_signal(includes_hangup: bool) -> io::Result<impl Future<Output = ()> + Send> {
     let mut signals = listen(includes_hangup)?;
     Ok(std::future::poll_fn(move |cx| {
-        let is_signalled = signals
-            .iter_mut()
-            .any(|signal| signal.poll_recv(cx).is_ready());
-        if is_signalled {
-            std::task::Poll::Ready(())
-        } else {
-            std::task::Poll::Pending
-        }
+        let mut polls = signals.iter_mut().map(|it| it.poll_recv(cx).map(drop));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     }))
 }
 
