@@ -139,7 +139,7 @@ pub(super) fn random_record(core: &mut Core, params: &api::RandomRecord) -> Resu
     let count = log.records(core).0.len();
     let position = core.random().below(count as u64) as usize;
 
-    let (records, core) = log.records(core);
+    let records = core.store().records(log.namespace, &log.prefix);
     let mut missing = MissingBlobs::default();
     let record = records
         .get(position)
