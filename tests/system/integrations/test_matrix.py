@@ -158,7 +158,7 @@ def test_commands_of_an_outage_are_answered_once_and_those_before_a_start_are_no
             ann.say(room, text)
         process.send_signal(signal.SIGCONT)
         until(lambda key=key: ann.notices(room, f"{key} = hot"))
-        process.send_signal(signal.SIGINT)
+        process.terminate()
         process.wait(TIMEOUT)
     assert ann.notices(room) == ["Learned `tea`.", "tea = hot", "Learned `milk`.", "milk = hot"]
 
