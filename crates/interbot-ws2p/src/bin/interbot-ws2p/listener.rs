@@ -7,8 +7,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use interbot_os::tcp::serve_connections;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::Role;
@@ -21,20 +20,14 @@ pub(crate) const V2_SEGMENT: &str = "v2";
 /// The path of the HEAD table in Duniter's HTTP API (BMA).
 const HEADS_PATH: &str = "/network/ws2p/heads";
 /// Maximum number of connections that have not become a WebSocket.
-const MAX_HTTP_CONNECTIONS: usize = 64;
+pub(crate) const MAX_HTTP_CONNECTIONS: usize = 64;
 /// Maximum length in bytes of the head of a request.
 const MAX_REQUEST_LEN: usize = 16 * 1024;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Accepts connections until the program exits.
-pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
-    let serve = move |stream| serve(stream, inputs.clone());
-    serve_connections(listener, MAX_HTTP_CONNECTIONS, serve).await;
-}
-
 /// Serves a connection, and passes it to the node if it becomes a WebSocket.
-async fn serve(stream: TcpStream, inputs: mpsc::Sender<Input>) -> Result<(), Failure> {
+pub(crate) async fn serve(stream: TcpStream, inputs: mpsc::Sender<Input>) -> Result<(), Failure> {
     stream.set_nodelay(true)?;
     let (upgrades, mut upgraded) = mpsc::channel(1);
     let service = service_fn(|request| respond(request, &inputs, &upgrades));

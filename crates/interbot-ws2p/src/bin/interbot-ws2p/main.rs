@@ -20,6 +20,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
+use interbot_os::tcp::serve_connections;
 use interbot_os::terminal::escape;
 use interbot_os::{Clock, random_seed, termination_signal};
 use interbot_ws2p::{
@@ -31,6 +32,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::dialler::{Dialler, parse_url};
+use crate::listener::MAX_HTTP_CONNECTIONS;
 use crate::options::Options;
 use crate::peer_file::{PeerFile, SAVE_INTERVAL};
 use crate::report::Reporter;
@@ -174,7 +176,8 @@ async fn listen(address: SocketAddr, inputs: mpsc::Sender<Input>) -> Result<Sock
     let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
     let local = listener.local_addr().map_err(cannot_listen)?;
 
-    tokio::spawn(listener::accept(listener, inputs));
+    let serve = move |stream| listener::serve(stream, inputs.clone());
+    tokio::spawn(serve_connections(listener, MAX_HTTP_CONNECTIONS, serve));
     Ok(local)
 }
 
