@@ -388,7 +388,14 @@ def test_page_shows_what_preceded_an_unwatched_stop(program, testbed, browser):
     ann.propose("amend voting-period=3d")
     web = ann.spawn("--json web --listen 127.0.0.1:0")
     url = json.loads(web.read_line())["url"]
-    admit([ann], "eggbot", role="learner")
+    bob = admit([ann], "eggbot")
+    ann.expect_status(bob, "voter")
+
+    # The server sees this proposal while it is open.
+    number = ann.propose("amend voting-period=5d")
+    time.sleep(4)
+    bob.run(f"vote {number} yes")
+    ann.expect_outcome(number)
     time.sleep(4)  # Two of the intervals at which the server reads the bot by itself.
     ann.kill()
 
@@ -396,8 +403,8 @@ def test_page_shows_what_preceded_an_unwatched_stop(program, testbed, browser):
     browser.wait_for("#problem", "no bot is running")
     assert "eggbot" in browser.text("#members")
     assert "eggbot" in browser.text("#events")
-    assert "3d" in browser.text("#decisions")
-    assert "may be missing" in browser.text("main")
+    decisions = browser.text("#decisions")
+    assert [decisions.count(change) for change in ("=3d", '"eggbot"', "=5d")] == [1, 1, 1]
     check_layouts(browser, "unwatched")
     assert not browser.errors, browser.errors
 

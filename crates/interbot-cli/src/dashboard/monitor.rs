@@ -1,7 +1,7 @@
 //! Keeps a snapshot current, also across restarts of the bot.
 //!
 //! Snapshots are also taken while nobody looks, so that the page can show what preceded a crash.
-//! The list of decisions grows with the ledger, so it is read only for a browser.
+//! The list of decisions grows with the ledger, so those snapshots read only its new entries.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -121,11 +121,12 @@ async fn follow(
         loop {
             // The monitor has one receiver, and each waiting browser has another.
             let is_awaited = sender.receiver_count() > 1;
-            let decisions = (!is_awaited).then(|| sender.borrow().decisions.clone());
+            let known = (!is_awaited).then(|| sender.borrow().known.clone());
             let reachability = latest.borrow().clone();
-            let new = take_snapshot(&client, data_dir, reachability.as_ref(), decisions).await?;
+            let new = take_snapshot(&client, data_dir, reachability.as_ref(), known).await?;
 
-            // A browser that has arrived meanwhile waits on for a snapshot with current decisions.
+            // A browser that has arrived meanwhile waits on for a full read, because a rename or a
+            // change of branch outdates the known decisions.
             sender.send_if_modified(|snapshot| {
                 *snapshot = new;
                 is_awaited
@@ -144,9 +145,9 @@ async fn take_snapshot(
     client: &Client,
     data_dir: &Path,
     reachability: Option<&Reachability>,
-    decisions: Option<Vec<Proposal>>,
+    known: Option<Vec<Proposal>>,
 ) -> Result<Snapshot> {
-    let snapshot = Snapshot::take(client, data_dir, reachability, decisions);
+    let snapshot = Snapshot::take(client, data_dir, reachability, known);
     timeout(SNAPSHOT_TIMEOUT, snapshot).await.map_err(|_| {
         let seconds = SNAPSHOT_TIMEOUT.as_secs();
         let message = format!("the bot has not responded within {seconds} seconds");

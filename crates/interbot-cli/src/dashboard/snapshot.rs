@@ -21,7 +21,7 @@ const MAX_CLOSED_PROPOSALS: usize = 50;
 /// Everything that the dashboard shows without being asked. All text is safe to display.
 #[derive(Serialize)]
 pub(super) struct Snapshot {
-    /// Everything in the snapshot but `decisions` was read after this time.
+    /// The snapshot is complete up to this time.
     taken_at: UnixMillis,
     /// The bot's name and short id.
     title: String,
@@ -48,9 +48,9 @@ pub(super) struct Snapshot {
     proposals: Table,
     /// The details of each row of `proposals`.
     proposal_details: Vec<ProposalDetails>,
-    /// The closed proposals among `proposals`, oldest first.
+    /// The source of each row of `proposals`.
     #[serde(skip)]
-    pub(super) decisions: Vec<Proposal>,
+    pub(super) known: Vec<Proposal>,
     /// The bot's proposals, votes and withdrawals that wait to be committed.
     pending: Vec<String>,
     /// The reason why the bot cannot invite a new member, or `None` if it can.
@@ -108,15 +108,15 @@ impl Snapshot {
     ///
     /// `reachability` is the result of the bot's latest attempt to dial its own addresses, which
     /// can take a minute and so runs separately. While it is `None`, the checks that need it are
-    /// left out. If the `decisions` of an earlier snapshot are given, they are not read again.
+    /// left out. The decisions that are `known` from an earlier snapshot are not read again.
     pub(super) async fn take(
         client: &Client,
         data_dir: &Path,
         reachability: Option<&Reachability>,
-        decisions: Option<Vec<Proposal>>,
+        known: Option<Vec<Proposal>>,
     ) -> Result<Self> {
         let taken_at = now();
-        let facts = Facts::gather(client, decisions).await?;
+        let facts = Facts::gather(client, known).await?;
         let namespaces = client.request(api::ListNamespaces::new()).await?;
         // This fails on a bot without a ledger.
         let rules = client.request(api::GetRules::new()).await.ok();
@@ -167,7 +167,7 @@ impl Snapshot {
             peers: views::peers(&facts.peers),
             proposals: views::proposals(&proposals),
             proposal_details: details.collect(),
-            decisions: proposals[open..].iter().rev().cloned().collect(),
+            known: proposals,
             pending: pending.map(|summary| escape(summary)).collect(),
             invitation_obstacle: invitation_obstacle(status, health),
             can_invite_back: status.is_member && health.is_some(),
