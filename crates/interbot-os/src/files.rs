@@ -4,16 +4,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-use tempfile::TempPath;
-
-/// Who may read a file, which also decides what a killed writer leaves behind.
+/// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// On Unix, only its owner. Copies of a secret must not pile up, so the temporary file is
-    /// always `PATH.unfinished`, which the next write removes. One process may write at a time.
+    /// On Unix, only its owner.
     Private,
-    /// Whoever may read the file that it replaces, or else the user's new files. The temporary
-    /// file is hidden, and has a random name.
+    /// Whoever may read the file that it replaces, or else the user's new files.
     Usual,
 }
 
@@ -27,7 +23,7 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 }
 
 /// Creates a file atomically and durably, with the contents that `write` produces. Fails if `path`
-/// exists, even as a dangling link.
+/// exists, even as a dangling link. One process at a time may create the same private file.
 pub fn write_new(
     path: &Path,
     access: Access,
@@ -47,8 +43,17 @@ pub fn write_new(
 
     // The temporary path is absolute, and both must be on one mount.
     let path = std::path::absolute(path)?;
-    let unfinished = write_unfinished(&path, access, write)?;
-    if let Err(failure) = unfinished.persist_noclobber(&path) {
+    let mut builder = tempfile::Builder::new();
+    if access == Access::Private {
+        // With random names, crashes would pile up copies of a secret.
+        let name = path.file_name().unwrap_or_default();
+        builder.prefix(name).rand_bytes(0).suffix(".unfinished");
+    }
+    let mut file = builder.make_in(parent(&path), |name| create_unfinished(name, access))?;
+    write(file.as_file_mut())?;
+    file.as_file().sync_all()?;
+
+    if let Err(failure) = file.into_temp_path().persist_noclobber(&path) {
         // Some file systems have neither an exclusive rename nor hard links, such as exFAT through
         // FUSE. There, an empty file reserves the name.
         File::create_new(&path)?;
@@ -70,41 +75,31 @@ pub fn read_or_create_secret(path: &Path, new: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Creates or replaces a file durably. A crash or an error leaves the old contents or the new.
 ///
-/// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced.
+/// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced. The
+/// temporary file is `PATH.unfinished`, so one process may write at a time.
 pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    let unfinished = write_unfinished(&path, access, |file| {
-        if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
-            // Not every file system has permissions.
-            let _ = file.set_permissions(old.permissions());
-        }
-        file.write_all(contents)
-    })?;
-    rename(&unfinished, &path)
+    // `tempfile` uses absolute paths, which fail below a directory that the user may not enter.
+    let mut unfinished = path.to_owned();
+    unfinished.as_mut_os_string().push(".unfinished");
+    let mut file = create_unfinished(&unfinished, access)?;
+    if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
+        // Not every file system has permissions.
+        let _ = file.set_permissions(old.permissions());
+    }
+
+    let written = file.write_all(contents).and_then(|()| file.sync_all());
+    drop(file);
+    let replaced = written.and_then(|()| rename(&unfinished, path));
+    replaced.inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// Writes and flushes a temporary file beside `path`. Dropping the result removes it.
-fn write_unfinished(
-    path: &Path,
-    access: Access,
-    write: impl FnOnce(&mut File) -> io::Result<()>,
-) -> io::Result<TempPath> {
-    let mut builder = tempfile::Builder::new();
-    let mut file = match access {
-        Access::Private => builder
-            .prefix(path.file_name().unwrap_or_default())
-            .rand_bytes(0)
-            .suffix(".unfinished")
-            .make_in(parent(path), |name| {
-                remove_if_exists(name)?;
-                create_private(name)
-            })?,
-        Access::Usual => builder.make_in(parent(path), |name| File::create_new(name))?,
-    };
-
-    write(file.as_file_mut())?;
-    file.as_file().sync_all()?;
-    Ok(file.into_temp_path())
+/// Creates a temporary file, in place of one that a killed writer has left.
+fn create_unfinished(path: &Path, access: Access) -> io::Result<File> {
+    remove_if_exists(path)?;
+    match access {
+        Access::Private => create_private(path),
+        Access::Usual => File::create_new(path),
+    }
 }
 
 /// Creates a private file that has no name yet, if the file system of `dir` can. Also returns the
@@ -201,14 +196,16 @@ mod tests {
     }
 
     #[test]
-    fn replacing_a_private_file_removes_what_a_crash_has_left() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("config.toml");
-        fs::write(dir.path().join("config.toml.unfinished"), "half").unwrap();
+    fn replacing_a_file_removes_what_a_crash_has_left() {
+        for access in ACCESSES {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("config.toml");
+            fs::write(dir.path().join("config.toml.unfinished"), "half").unwrap();
 
-        replace(&path, Access::Private, b"new").unwrap();
-        assert_eq!(fs::read(&path).unwrap(), b"new");
-        assert_eq!(count_files(dir.path()), 1);
+            replace(&path, access, b"new").unwrap();
+            assert_eq!(fs::read(&path).unwrap(), b"new");
+            assert_eq!(count_files(dir.path()), 1);
+        }
     }
 
     #[test]
