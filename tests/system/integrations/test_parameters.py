@@ -64,6 +64,23 @@ def test_trust_follows_the_operator_mode_among_others(testbed, kind):
         assert bool(bob.find(since, "Locked", nick="bot")) == is_trusted, modes
 
 
+@pytest.mark.parametrize("modes", ["+a bob", "+ao bob bob"])
+def test_former_admin_is_trusted_only_as_an_operator(testbed, modes):
+    server = InspIrcd(testbed, more=ADMIN)
+    ann, bob = server.ann, server.user("bob")
+    ann.run(f"MODE {CHANNEL} {modes}")
+    server.irc_bot("bot")
+    server.await_bots("bot")
+    ann.ask("bot", "!learn tea = hot", "tea")
+
+    ann.run(f"MODE {CHANNEL} -a bob")
+    time.sleep(QUIET_PERIOD)
+    since = bob.say(CHANNEL, "!lock tea")
+    bob.say(CHANNEL, "!what tea")
+    bob.expect(since, "hot", nick="bot")
+    assert bool(bob.find(since, "Locked", nick="bot")) == ("o" in modes.split()[0])
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_bans_are_followed_in_long_lines_and_among_other_modes(testbed, kind):
     server = InspIrcd(testbed, more=JOIN_FLOOD)

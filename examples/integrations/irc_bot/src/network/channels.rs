@@ -191,6 +191,13 @@ impl Network<'_> {
                 match (sign, mode) {
                     ('+', 'o') => _ = channel.operators.insert(self.fold(argument)),
                     ('-', 'o') => _ = channel.operators.remove(&self.fold(argument)),
+                    // A list of names shows only the highest rank, so the server must say whether
+                    // a former admin or founder is still an operator.
+                    ('-', 'a' | 'q') if self.prefix.contains(mode) => {
+                        channel.operators.remove(&self.fold(argument));
+                        let names = Command::NAMES(Some(channel.name.clone()), None);
+                        self.connection.send_in_background(names);
+                    }
                     ('+', 'b') => self.add_ban(channel, argument, setter),
                     ('-', 'b') => _ = channel.bans.remove(&self.fold(argument)),
                     _ => {}
