@@ -207,8 +207,9 @@ pub(super) fn scan_records(core: &mut Core, params: &api::ScanRecords) -> Result
 pub(super) fn count(core: &mut Core, params: &api::Count) -> Result<Reply, Error> {
     let namespace = Namespace::new(params.kind, &params.namespace)?;
     check_prefix(&params.prefix)?;
+    // This hides the values that have expired since the last input.
     let now = core.now();
-    core.replica().expire(now);
+    core.replica().handle_timeout(now);
     let count = core.store().count(namespace, &params.prefix);
     Ok(Reply::Now(Response::Count(count as u64)))
 }

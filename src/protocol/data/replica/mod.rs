@@ -615,15 +615,10 @@ impl Replica {
         self.drive();
     }
 
-    /// Sets the store's clock, which hides the values that have expired since the last input.
-    pub(crate) fn expire(&mut self, now: Now) {
-        self.update_time(now);
-        self.drive();
-    }
-
     /// Prepares a read of the store's [records](EntryStore::records) at the time `now`.
     pub(crate) fn sort_log(&mut self, now: Now, namespace: Namespace, prefix: &str) {
-        self.expire(now);
+        // This hides the records that have expired since the last input.
+        self.handle_timeout(now);
         self.store.sort_log(namespace, prefix);
     }
 
