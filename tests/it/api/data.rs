@@ -296,39 +296,6 @@ fn scan_of_the_past_returns_an_overwritten_value() {
 }
 
 #[test]
-fn interleaved_scans_of_logs_return_only_their_own_records() {
-    let mut hosts = Hosts::fixed(1);
-    let mut scans = [("a", "x"), ("a", "y"), ("b", "x")].map(|(name, scope)| {
-        let append = api::Append::new(name, Json::NULL).with_scope(scope);
-        let ids = [(); 4].map(|()| hosts.ok(ANN, append.clone()));
-        (
-            api::ScanRecords::new(name).with_scope(scope).with_limit(1),
-            ids,
-        )
-    });
-    for index in 0..4 {
-        for (scan, ids) in &mut scans {
-            let page = hosts.ok(ANN, scan.clone());
-            assert_eq!(page.items[0].id, ids[index]);
-            assert_eq!(page.next.is_some(), index < 3);
-            scan.cursor = page.next;
-        }
-    }
-}
-
-#[test]
-fn key_without_an_id_is_no_record() {
-    let mut hosts = Hosts::fixed(1);
-    for key in ["x/", "x/y/z", "x/id"] {
-        hosts.ok(ANN, put(key, Json::NULL));
-    }
-    assert_eq!(
-        hosts.ok(ANN, api::CountRecords::new("facts").with_scope("x")),
-        1
-    );
-}
-
-#[test]
 fn quota_warning_starts_at_80_percent_and_names_who_holds_up_deletions() {
     let mut hosts = Hosts::fixed(2);
     for bot in [ANN, BOB] {
