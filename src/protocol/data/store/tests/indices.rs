@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::history::{Disk, kilobyte, read_past, write_keys};
+use super::history::{past, read_past};
 use super::model::{any_entry, any_floor_entry};
 use super::*;
 use crate::protocol::data::store::history::{RetiredEntry, ShelfId};
@@ -27,7 +27,7 @@ enum Step {
 
 fn any_step() -> impl Strategy<Value = Step> {
     let key = || proptest::sample::select(&KEYS[..]);
-    let policies = [policy(&[1, 2, 3, 4]), policy_without_4(Some(after(15)))];
+    let policies = [everyone(), policy_without_4(Some(after(15)))];
     prop_oneof![
         8 => any_entry().prop_map(Step::Merge),
         1 => any_floor_entry().prop_map(Step::Merge),
@@ -63,18 +63,15 @@ fn overwritten() -> (EntryStore, Disk) {
     let mut store = synchronised_store(1);
     write_keys(&mut store, 400, 10, &some_inline("old"));
     write_keys(&mut store, 400, 20, &some_inline("new"));
-    let mut disk = Disk::default();
-    disk.run(&mut store);
+    let disk = disk_of(&mut store);
     (store, disk)
 }
 
 fn query(ms: u64, limit: usize) -> PastQuery {
     PastQuery {
-        namespace: TOPICS,
-        prefix: String::new(),
-        at: after(ms),
         after: Some("1".into()),
         limit,
+        ..past(TOPICS, "", ms)
     }
 }
 
