@@ -409,6 +409,28 @@ def test_page_shows_what_preceded_an_unwatched_stop(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_page_lacks_the_decisions_that_an_unwatched_restore_discarded(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    ann.run("backup ann.backup")
+    for days in 3, 4:
+        ann.expect_outcome(ann.propose(f"amend voting-period={days}d"))
+    web = ann.spawn("--json web --listen 127.0.0.1:0")
+    url = json.loads(web.read_line())["url"]
+
+    ann.stop()
+    ann.run("restore ann.backup --replace")
+    ann = ann.restart()
+    ann.run("resume")
+    ann.expect_outcome(ann.propose("amend voting-period=5d"))
+    time.sleep(4)  # Two of the intervals at which the server reads the bot by itself.
+    ann.kill()
+
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("#problem", "no bot is running")
+    decisions = browser.text("#decisions")
+    assert [decisions.count(change) for change in ("=3d", "=4d", "=5d")] == [0, 0, 1]
+
+
 def test_unwatched_restart_is_no_problem(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     web = ann.spawn("--json web --listen 127.0.0.1:0")

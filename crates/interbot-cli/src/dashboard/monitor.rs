@@ -125,8 +125,8 @@ async fn follow(
             let reachability = latest.borrow().clone();
             let new = take_snapshot(&client, data_dir, reachability.as_ref(), known).await?;
 
-            // A browser that has arrived meanwhile waits on for a full read, because a rename or a
-            // change of branch outdates the known decisions.
+            // A browser that has arrived meanwhile waits on for a full read, because the known
+            // decisions have the names that their members had when they were read.
             sender.send_if_modified(|snapshot| {
                 *snapshot = new;
                 is_awaited

@@ -14,7 +14,7 @@ use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
 use serde_json::json;
 
-use super::{Finding, Outcome};
+use super::{Finding, Outcome, proposals};
 use crate::error::Result;
 use crate::output::{Tone, count, duration, id_prefix, now, token, views};
 
@@ -49,25 +49,6 @@ pub(crate) struct Facts {
     pub(crate) events: Vec<PastEvent>,
 }
 
-/// Adds to the open `proposals` the closed ones among `known`, and those that have closed since.
-async fn add_decisions(client: &Client, proposals: &mut Vec<Proposal>, known: Vec<Proposal>) {
-    // Proposals are numbered from 1 without gaps (M-10).
-    let latest = known.iter().map(|one| one.number).max().unwrap_or(0);
-    let (were_open, closed): (Vec<_>, Vec<_>) =
-        known.into_iter().partition(|one| one.outcome.is_none());
-    let open: Vec<u64> = proposals.iter().map(|one| one.number).collect();
-    proposals.extend(closed);
-
-    let numbers = were_open.iter().map(|one| one.number).chain(latest + 1..);
-    for number in numbers.filter(|number| !open.contains(number)) {
-        let request = api::GetProposal::new(number.to_string());
-        let Ok(proposal) = client.request(request).await else {
-            break;
-        };
-        proposals.push(proposal);
-    }
-}
-
 impl Facts {
     /// Reading all closed proposals takes time in proportion to the ledger. If the latest
     /// proposals are `known` from an earlier call, only those that have closed since are read.
@@ -77,12 +58,7 @@ impl Facts {
         let invitations = client.request(api::ListInvitations::new()).await;
         let requests = client.request(api::ListJoinRequests::new()).await;
         let health = client.request(api::GetHealth::new()).await;
-        let list = api::ListProposals::new().with_include_closed(known.is_none());
-        let mut proposals = client.request(list).await.unwrap_or_default();
-        if let Some(known) = known {
-            add_decisions(client, &mut proposals, known).await;
-        }
-        proposals.sort_by_key(|proposal| proposal.number);
+        let proposals = proposals::read(client, known).await;
 
         let mut members = client.request(api::ListMembers::new()).await?;
         members.sort_by(|one, other| one.name.cmp(&other.name));

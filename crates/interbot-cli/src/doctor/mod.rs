@@ -5,6 +5,7 @@
 
 mod applicants;
 mod community;
+mod proposals;
 mod reachability;
 mod relays;
 
