@@ -57,6 +57,8 @@ def test_cutoffs_describe_the_proposals_that_they_make(program, testbed, browser
     check_layouts(browser, "cutoff-at-once")
     assert propose_cutoff(browser, ann, default()) == from_now(0)
 
+    # An invitation that is made before the removal passes is no yes vote (M-61.2).
+    ann.expect("member_removed", member={"name": "one"})
     bob = admit([ann], "eggbot")
     browser.wait_for("#checks", "2 of 2 voters")
 
