@@ -4,12 +4,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Who may read a file.
+/// Who may read a file, which also decides what a killed writer leaves behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// On Unix, only its owner.
+    /// On Unix, only its owner. Copies of a secret must not pile up, so the temporary file is
+    /// always `PATH.unfinished`, which the next write removes. One process may write at a time.
     Private,
-    /// Whoever may read the file that it replaces, or else the user's new files.
+    /// Whoever may read the file that it replaces, or else the user's new files. The temporary
+    /// file has a random name.
     Usual,
 }
 
@@ -23,7 +25,7 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 }
 
 /// Creates a file atomically and durably, with the contents that `write` produces. Fails if `path`
-/// exists, even as a dangling link. One process at a time may create the same private file.
+/// exists, even as a dangling link.
 pub fn write_new(
     path: &Path,
     access: Access,
@@ -45,7 +47,6 @@ pub fn write_new(
     let path = std::path::absolute(path)?;
     let mut builder = tempfile::Builder::new();
     if access == Access::Private {
-        // With random names, crashes would pile up copies of a secret.
         let name = path.file_name().unwrap_or_default();
         builder.prefix(name).rand_bytes(0).suffix(".unfinished");
     }
@@ -75,12 +76,17 @@ pub fn read_or_create_secret(path: &Path, new: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Creates or replaces a file durably. A crash or an error leaves the old contents or the new.
 ///
-/// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced. The
-/// temporary file is `PATH.unfinished`, so one process may write at a time.
+/// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced.
 pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
     // `tempfile` uses absolute paths, which fail below a directory that the user may not enter.
     let mut unfinished = path.to_owned();
-    unfinished.as_mut_os_string().push(".unfinished");
+    unfinished.as_mut_os_string().push(match access {
+        Access::Private => ".unfinished".into(),
+        Access::Usual => format!(
+            ".{:x}.unfinished",
+            getrandom::u64().map_err(io::Error::other)?
+        ),
+    });
     let mut file = create_unfinished(&unfinished, access)?;
     if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
         // Not every file system has permissions.
@@ -196,16 +202,29 @@ mod tests {
     }
 
     #[test]
-    fn replacing_a_file_removes_what_a_crash_has_left() {
-        for access in ACCESSES {
-            let dir = tempfile::tempdir().unwrap();
-            let path = dir.path().join("config.toml");
-            fs::write(dir.path().join("config.toml.unfinished"), "half").unwrap();
+    fn replacing_a_private_file_removes_what_a_crash_has_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.toml");
+        fs::write(dir.path().join("config.toml.unfinished"), "half").unwrap();
 
-            replace(&path, access, b"new").unwrap();
-            assert_eq!(fs::read(&path).unwrap(), b"new");
-            assert_eq!(count_files(dir.path()), 1);
-        }
+        replace(&path, Access::Private, b"new").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+        assert_eq!(count_files(dir.path()), 1);
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn several_writers_can_replace_a_usual_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peers");
+        let write = || (0..20).try_for_each(|_| replace(&path, Access::Usual, b"whole"));
+        std::thread::scope(|scope| {
+            for writer in [scope.spawn(write), scope.spawn(write)] {
+                writer.join().unwrap().unwrap();
+            }
+        });
+        assert_eq!(fs::read(&path).unwrap(), b"whole");
+        assert_eq!(count_files(dir.path()), 1);
     }
 
     #[test]
