@@ -54,7 +54,7 @@ impl Timeline {
         };
 
         let indent = "  ".repeat(depth);
-        let text = escape_prose(&post.text.replace(['\n', '\t'], " "));
+        let text = escape_prose(&post.text.replace(['\r', '\n', '\t'], " "));
         format!(
             "{number:>5}  {date} {minute}  {indent}{}: {text}{reply_note}",
             escape(peer.as_str())
@@ -106,7 +106,7 @@ mod tests {
         let first = add("ann", "one", None);
         add("ann", "two\u{1b}[2J\u{202e}", None);
         let third = add("bob", "three", first);
-        add("ann", "four\tand\nmore", third);
+        add("ann", "four\tand\r\nmore", third);
         add("bob", "five", Some(BlogHash::EMPTY));
         // An equal post is new only if it has another author.
         add("ann", "one", None);
@@ -114,7 +114,7 @@ mod tests {
         let expected = [
             "    1  2023-01-21 12:03  ann: one",
             "    3  2023-01-21 12:03    bob: three  (reply to 1)",
-            "    4  2023-01-21 12:03      ann: four and more  (reply to 3)",
+            "    4  2023-01-21 12:03      ann: four and  more  (reply to 3)",
             r"    2  2023-01-21 12:03  ann: two\u{1b}[2J\u{202e}",
             "    5  2023-01-21 12:03  bob: five  (reply to an unknown post)",
             "    6  2023-01-21 12:03  cleo: one",
