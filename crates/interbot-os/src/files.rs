@@ -80,13 +80,11 @@ pub fn read_or_create_secret(path: &Path, new: &[u8]) -> io::Result<Vec<u8>> {
 pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
     // `tempfile` uses absolute paths, which fail below a directory that the user may not enter.
     let mut unfinished = path.to_owned();
-    unfinished.as_mut_os_string().push(match access {
-        Access::Private => ".unfinished".into(),
-        Access::Usual => format!(
-            ".{:x}.unfinished",
-            getrandom::u64().map_err(io::Error::other)?
-        ),
-    });
+    if access == Access::Usual {
+        let random = getrandom::u64().map_err(io::Error::other)?;
+        unfinished.as_mut_os_string().push(format!(".{random:x}"));
+    }
+    unfinished.as_mut_os_string().push(".unfinished");
     let mut file = create_unfinished(&unfinished, access)?;
     if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
         // Not every file system has permissions.
