@@ -30,6 +30,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     cleo.spawn("--json reply headlines none")
     promotion = ann.propose("promote newsbot --reason 'It has been online for a year.'")
     bob.expect("proposed", proposal={"number": promotion})
+    until(lambda: "headlines" in bob.run("--json members"))
 
     web = open_dashboard(browser, bob)
     assert "#tea" in browser.text("#description")
