@@ -17,11 +17,6 @@ skip() { echo "skipped: $*"; exit 77; }
 
 has_target() { [ -d "$(rustc --print sysroot)/lib/rustlib/$1/lib" ]; }
 
-has_toolchain() { rustup run "$1" rustc --version >/dev/null 2>&1; }
-
-# Prints the minimum Rust version that the manifest $1 declares.
-rust_version() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$1"; }
-
 # Prints the numbers of passed, failed and skipped tests in the log of a step. Rust's ignored tests
 # are not counted, because other steps run them.
 count_tests() {

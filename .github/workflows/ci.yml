@@ -46,7 +46,7 @@ jobs:
       matrix:
         # The steps of .ci/long that are slow only because they compile the library again, and the
         # only one that runs the plugins.
-        steps: [workspace, smoke, cross corpora, msrv, integrations]
+        steps: [workspace, smoke, cross corpora, integrations]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/steps

@@ -15,12 +15,13 @@ runs:
     - uses: dtolnay/rust-toolchain@master
       with:
         # Warnings are errors here, and each release of Rust adds some, so the version is fixed.
-        toolchain: ${{ inputs.steps == 'fuzz' && 'nightly' || '1.95' }}
+        # It is also the oldest that the manifests allow.
+        toolchain: ${{ inputs.steps == 'fuzz' && 'nightly' || '1.100' }}
         components: clippy, rustfmt
         targets: thumbv7em-none-eabihf, wasm32-unknown-unknown, x86_64-unknown-linux-musl
     - uses: actions/setup-node@v4
       with:
-        node-version: 22
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
     # Debian packages and network namespaces need root. A tool that cannot be installed fails the job.
     - shell: bash
