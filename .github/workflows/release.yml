@@ -58,7 +58,7 @@ jobs:
           python-version: "3.12"
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - if: endsWith(matrix.target, '-musl')
         run: |
           sudo apt-get update
@@ -145,7 +145,7 @@ jobs:
     steps:
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
           registry-url: https://registry.npmjs.org
       # Every platform builds the same main package. Merging the artifacts would write it concurrently.
       - uses: actions/download-artifact@v4

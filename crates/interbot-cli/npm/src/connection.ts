@@ -14,16 +14,9 @@ const MIN_REQUEST_BYTES = 4 << 10;
 /** Receives an event, and its approximate size in bytes. */
 export type EventHandler = (event: { type?: string }, size: number) => void;
 
-interface Deferred<T> {
-  promise: Promise<T>;
-  resolve(value: T): void;
-  reject(reason: unknown): void;
-}
-
 /** Like `Promise.withResolvers`, but a rejection need not be handled. */
-export function deferred<T>(): Deferred<T> {
-  const result = {} as Deferred<T>;
-  result.promise = new Promise((resolve, reject) => Object.assign(result, { resolve, reject }));
+export function deferred<T>(): PromiseWithResolvers<T> {
+  const result = Promise.withResolvers<T>();
   result.promise.catch(() => {});
   return result;
 }
@@ -42,7 +35,7 @@ export class Connection {
   readonly closed: Promise<InterbotError | undefined>;
   readonly transport: Transport;
   readonly #started = deferred<string>();
-  readonly #responses = new Map<number, Deferred<unknown>>();
+  readonly #responses = new Map<number, PromiseWithResolvers<unknown>>();
   readonly #subscribers = new Map<number, EventHandler>();
   /** The requests that wait for room in the window. None has an id below `#firstWaiting`. */
   readonly #waiting = new Map<number, { line: string; size: number }>();

@@ -1,6 +1,5 @@
 /** JSON text that holds a value exactly. What it cannot hold is refused. */
 
-import { randomUUID } from "node:crypto";
 import { InvalidArgumentError } from "./errors.js";
 
 /** The bot accepts values of 64 levels, and a request adds up to four. */
@@ -14,8 +13,6 @@ const MAX_FLOAT_LENGTH = 400;
 /** The most significant digits that `toExponential` can print. */
 const MAX_PRECISION = 101;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** Marks the numbers that pass through `JSON.parse` as strings. No other bot can guess it. */
-const NUMBER_MARK = randomUUID();
 
 /** A number from another bot that neither `number` nor `bigint` can hold, such as `1e999`. */
 export class RawNumber {
@@ -78,7 +75,7 @@ function encodeItem(item: unknown, depth: number, isValue: boolean): string {
 }
 
 function encodeString(text: string): string {
-  if (/\p{Surrogate}/u.test(text)) refuse("a lone surrogate", "do not cut a string in an emoji");
+  if (!text.isWellFormed()) refuse("a lone surrogate", "do not cut a string in an emoji");
   return JSON.stringify(text);
 }
 
@@ -94,15 +91,12 @@ function encodeNumber(number: number): string {
  * any other number that `number` cannot hold becomes a {@link RawNumber}.
  */
 export function parse(text: string) {
-  // A reviver sees the source text of a number only from Node.js 21.
-  const marked = text.replace(STRING_OR_NUMBER, (token) =>
-    token.startsWith('"') || fitsNumber(token) ? token : `"${NUMBER_MARK}${token}"`,
-  );
-  if (marked.length === text.length) return JSON.parse(text);
-  return JSON.parse(marked, (_, item) => {
-    if (typeof item !== "string" || !item.startsWith(NUMBER_MARK)) return item;
-    const literal = item.slice(NUMBER_MARK.length);
-    return isInteger(literal) ? BigInt(literal) : new RawNumber(literal);
+  // A reviver is slow, and few messages need one.
+  const tokens = text.match(STRING_OR_NUMBER) ?? [];
+  if (tokens.every((token) => token.startsWith('"') || fitsNumber(token))) return JSON.parse(text);
+  return JSON.parse(text, (_, item, { source }) => {
+    if (typeof item !== "number" || fitsNumber(source!)) return item;
+    return isInteger(source!) ? BigInt(source!) : new RawNumber(source!);
   });
 }
 
