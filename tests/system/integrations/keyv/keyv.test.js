@@ -5,6 +5,7 @@ import keyvTestSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import { open } from "interbot";
 import { KeyvInterbot } from "interbot/keyv";
 import Keyv from "keyv";
+import Keyv6 from "keyv6";
 import * as test from "vitest";
 
 const directory = mkdtempSync(join(tmpdir(), "interbot-"));
@@ -47,4 +48,17 @@ test.it("another member reads a value, and sees it expire", async ({ expect }) =
   await expect.poll(() => bobs.get("tea"), { timeout: 60_000 }).toEqual({ hot: true });
   expect(await anns.set("tea", "cold", 0.5)).toBe(true);
   await expect.poll(() => bob.map("other").len(), { timeout: 60_000 }).toBe(0);
+});
+
+// The suite is for Keyv 5.
+test.it("Keyv 6 keeps namespaces apart, and its values expire", async ({ expect }) => {
+  const keyv = (namespace) => new Keyv6({ store: new KeyvInterbot(ann, "six"), namespace });
+  const [cache, users] = ["cache", "users"].map(keyv);
+  await Promise.all([cache.set("bob", "old"), users.set("bob", { kept: true })]);
+  expect(await Array.fromAsync(cache.iterator())).toEqual([["bob", "old"]]);
+  await cache.clear();
+  expect([await cache.get("bob"), await users.get("bob")]).toEqual([undefined, { kept: true }]);
+
+  await users.set("bob", "brief", 100);
+  await expect.poll(() => ann.map("six").len(), { timeout: 60_000 }).toBe(0);
 });
