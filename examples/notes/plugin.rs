@@ -23,7 +23,7 @@ const START_PATIENCE: Duration = Duration::from_secs(600);
 /// How long it waits for them before each delivery.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Notes for users who never return would otherwise fill the bots' quotas.
-const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+const LIFETIME: Duration = Duration::from_hours(90 * 24);
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Note {

@@ -1168,7 +1168,7 @@ impl Harness {
                 "no timer is set to dial {unconnected:?}"
             );
             assert!(
-                self.now.since(start) < Duration::from_secs(2 * 3600),
+                self.now.since(start) < Duration::from_hours(2),
                 "{unconnected:?} was not dialled for two hours"
             );
             self.wake();

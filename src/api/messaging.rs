@@ -199,7 +199,7 @@ request_types! {
 
 impl CompleteClaim {
     /// How long later claims of a completed task fail, unless `retention_ms` is given.
-    pub const DEFAULT_RETENTION: Duration = Duration::from_secs(10 * 60);
+    pub const DEFAULT_RETENTION: Duration = Duration::from_mins(10);
 }
 
 api_types! {

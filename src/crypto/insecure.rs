@@ -81,8 +81,8 @@ impl Signer for InsecureSigner {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
         let mut state = mix(mix(1, &self.0), message);
         let mut out = [0; 64];
-        for part in out.chunks_exact_mut(8) {
-            part.copy_from_slice(&state.to_be_bytes());
+        for part in out.as_chunks_mut().0 {
+            *part = state.to_be_bytes();
             state = step(state, 0x5163, 0);
         }
         out

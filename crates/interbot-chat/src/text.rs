@@ -69,8 +69,7 @@ fn skip_colours(text: &str, width: usize, is_digit: fn(&u8) -> bool) -> &str {
 
 /// Returns the longest prefix of `text` that has at most `max_len` bytes.
 pub(crate) fn truncate(text: &str, max_len: usize) -> &str {
-    let end = (0..=max_len.min(text.len())).rfind(|&end| text.is_char_boundary(end));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(max_len)]
 }
 
 /// Returns `text` as one plain line of at most `max_len` bytes, with an ellipsis if it is cut.

@@ -22,7 +22,7 @@ use crate::{
 
 /// How long this peer keeps using a session that it opened with another peer: 55 minutes, a safe
 /// margin below the hour after which the other peer may expire it.
-const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(55 * 60);
+const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_mins(55);
 /// Maximum number of requests in flight to one peer. The replies to that many requests total at
 /// most about 36 kB.
 const MAX_WINDOW: usize = 32;

@@ -18,9 +18,9 @@ use thiserror::Error;
 use crate::{BlogName, BlogPublicKey};
 
 /// The minimum time for which a name stays bound after its peer was last seen.
-const MIN_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
+const MIN_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// The lifetime of a renewed binding. With the extra day, an active peer costs one write per day.
-const MAX_LIFETIME: Duration = Duration::from_secs(31 * 24 * 3_600);
+const MAX_LIFETIME: Duration = Duration::from_hours(31 * 24);
 /// How long a new name stays reserved if none of the peer's addresses passes the return-routability
 /// check.
 const UNCONFIRMED_LIFETIME: Duration = Duration::from_secs(600);

@@ -342,7 +342,7 @@ fn peers_behind_nat_sync_after_hole_punching() {
             texts(0..5),
             "peers behind NAT: {behind:?}"
         );
-        net.run_for(Duration::from_secs(65 * 60));
+        net.run_for(Duration::from_mins(65));
         net.publish(2, texts(5..6));
         net.run_for(net.poll_interval + Duration::from_secs(5));
         assert_eq!(net.delivered(1, 2), texts(0..6));
@@ -393,7 +393,7 @@ fn server_binds_peer_name_to_first_registered_key() {
     assert_eq!(net.peers[&1].refusal.as_deref(), Some(reason));
     // After a day offline, the original key can still use the name.
     net.stop_peer(1);
-    net.run_for(Duration::from_secs(24 * 3_600));
+    net.run_for(Duration::from_hours(24));
     assert_eq!(net.request(&BlogRequest::Peer(name(1))).0, 404);
     net.start_peer(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));

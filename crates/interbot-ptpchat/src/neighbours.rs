@@ -197,8 +197,7 @@ impl Ptpchat {
         neighbour.is_anonymous &= hello.from.is_none();
         neighbour.relays = relays && !neighbour.is_anonymous;
         // PT-5: on TCP, only relays are known to send keepalives.
-        neighbour.expires_at =
-            Some(self.now.instant + NEIGHBOUR_TIMEOUT).filter(|_| is_udp || relays);
+        neighbour.expires_at = (is_udp || relays).then_some(self.now.instant + NEIGHBOUR_TIMEOUT);
 
         if let Some(node) = &hello.from {
             self.set_neighbour_id(from, node, version);

@@ -21,7 +21,7 @@ use crate::time::Instant;
 /// Maximum number of warnings that are kept for the first subscriber. The oldest are dropped.
 const MAX_UNDELIVERED_WARNINGS: usize = 64;
 /// Minimum interval between two warnings of the same kind about the same member.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 /// Interval at which the ages of the members' HEADs are checked for changes of presence.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(30);
 

@@ -17,7 +17,7 @@ use crate::protocol::membership::{CheckpointPreview, MembershipError};
 use crate::time::Instant;
 
 /// Upper bound on the download of a ledger. A download without progress fails after a minute.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
 
 #[derive(Default)]
 pub(super) struct Recoveries {

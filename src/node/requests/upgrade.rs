@@ -13,7 +13,7 @@ use crate::time::Instant;
 
 /// For how long the status reports a handshake that has failed for lack of a common version. A
 /// member that is running redials within 30 s, which renews the report.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
+const REFUSAL_LIFETIME: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
 pub(super) struct UpgradeNotice {

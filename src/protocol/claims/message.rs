@@ -14,7 +14,7 @@ use crate::wire::{CborError, CborReader, CborWriter};
 /// Maximum number of announcements in one [`ClaimMessage`].
 pub(crate) const MAX_ANNOUNCEMENTS: usize = 256;
 /// Maximum duration of a lease, and maximum time for which a finished task is remembered: 24 hours.
-pub(crate) const MAX_CLAIM_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const MAX_CLAIM_DURATION: Duration = Duration::from_hours(24);
 
 hash_id! {
     /// Identifies the task that members compete for, by a hash of its group and key (C-1).

@@ -9,7 +9,7 @@ use crate::identity::BotId;
 use crate::time::UnixMillis;
 
 /// Minimum time for which overwritten and deleted values stay recoverable (E-11).
-const MIN_RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+const MIN_RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// Limits on what each member may keep in the shared data, over all namespaces (rule E-4 of the
 /// [specification](crate::manual::data)).

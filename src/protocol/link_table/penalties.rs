@@ -9,7 +9,7 @@ use crate::time::Instant;
 
 /// The penalty for the first offence. It doubles with each further one.
 const INITIAL_PENALTY: Duration = Duration::from_secs(600);
-const MAX_PENALTY: Duration = Duration::from_secs(24 * 3600);
+const MAX_PENALTY: Duration = Duration::from_hours(24);
 
 /// The number of offences of each member, and the end of its penalty.
 #[derive(Debug, Default)]

@@ -99,7 +99,7 @@ impl InvitationOptions {
     pub fn new(address: impl Into<String>) -> Self {
         Self {
             addresses: alloc::vec![address.into()],
-            lifetime: Duration::from_secs(7 * 24 * 60 * 60),
+            lifetime: Duration::from_hours(7 * 24),
             role: Some(MemberRole::Learner),
         }
     }

@@ -28,10 +28,10 @@ use crate::time::{Instant, UnixMillis};
 
 /// A write that is this much later than another one must win even if its author never saw the
 /// other. The time exceeds the amount by which a wrong clock can advance a correct one's versions.
-const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
+const CLEARLY_LATER: Duration = Duration::from_hours(36);
 /// The retention period. A deletion that is older may have been garbage-collected, and then no
 /// longer hides a write that its author has never seen (E-10).
-const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+const RETENTION: Duration = Duration::from_hours(30 * 24);
 /// A write is dated after the value that it replaces, unless that is further ahead (E-5.1).
 const MAX_AHEAD_MS: u64 = 10 * 60 * 1_000;
 

@@ -26,7 +26,7 @@ fn keep_writing(sim: &Sim, bot: &Bot, write: Write, interval: Interval) {
     let (writer, clock) = (bot.clone(), sim.clone());
     let mut random = Random::from_seed(bot.id().as_bytes());
     sim.spawn(bot, async move {
-        for serial in 0_u64.. {
+        for serial in 0..=u64::MAX {
             match write {
                 Write::Increment => _ = writer.counter("lines").add("#tea", 1).await.unwrap(),
                 Write::Append => _ = writer.log("log").append(&serial).await.unwrap(),

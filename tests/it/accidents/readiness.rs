@@ -31,7 +31,7 @@ fn member_and_newcomer_are_ready_although_their_peer_writes_with_a_fast_clock() 
         sim.set_clock_offset(&ann, ahead(HOUR));
         let (writer, clock) = (ann.clone(), sim.clone());
         sim.spawn(&ann, async move {
-            for second in 0.. {
+            for second in 0..=u32::MAX {
                 put(&writer, &second.to_string(), "seen").await;
                 clock.sleep(SECOND).await;
             }

@@ -320,7 +320,7 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     let entries = |node: &Host| node.data().len();
     assert_eq!(entries(&node), 3_000);
 
-    let start = T0 + Duration::from_secs(31 * 24 * 3_600);
+    let start = T0 + Duration::from_hours(31 * 24);
     let (mut now, mut deleted) = (start, 0);
     // Each tombstone has two storage items: itself, and the note on it.
     while entries(&node) > 1 || deleted < 2 * 3_000 {

@@ -41,7 +41,7 @@ pub(super) use interbot_testkit::network::Simulation;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
-pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 
 /// The wall-clock time at the start of every test, in Unix milliseconds.
 const EPOCH_MS: u64 = 1_800_000_000_000;

@@ -32,7 +32,7 @@ const MAX_ALIAS_DEPTH: usize = 5;
 const PAGE_LEN: u32 = 128;
 /// A forgotten factoid is stored with an empty text for as long as the history is kept (E-11).
 /// Unlike a tombstone, that version names the user, and a scan finds it.
-const FORGOTTEN_TTL: Duration = Duration::from_secs(30 * 86_400);
+const FORGOTTEN_TTL: Duration = Duration::from_hours(30 * 24);
 
 json_types! {
     "ChatFact":

@@ -17,7 +17,7 @@ use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key};
 use crate::message::Message;
 use crate::{invalid, text};
 
-pub(super) const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const REVERT_PERIOD: Duration = Duration::from_hours(7 * 24);
 /// The maximum number of keys or scores in a list.
 const MAX_LISTED: usize = 20;
 /// The length of a text that is quoted in a confirmation.

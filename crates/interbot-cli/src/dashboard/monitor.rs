@@ -30,7 +30,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the 10 s for which a proposal or vote waits for its commit.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval at which the bot dials its own addresses.
-const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const REACHABILITY_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The dashboard's access to the bot.
 pub(super) struct Monitor {

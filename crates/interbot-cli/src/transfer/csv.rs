@@ -90,7 +90,7 @@ pub(super) fn read(text: &str) -> Result<Vec<ReadRow>> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let headers = [b',', b';', b'\t'].map(|delimiter| Header::find(text, delimiter));
+    let headers = b",;\t".map(|delimiter| Header::find(text, delimiter));
     let header = headers.into_iter().flatten().min_by_key(|it| it.start);
     let header = header.ok_or_else(|| invalid("no line has the columns `key` and `value`"))?;
 

@@ -15,7 +15,9 @@ use hyper::{Request, Response, StatusCode, body};
 use hyper_util::rt::TokioIo;
 use interbot_host::transport::{BoxFuture, HandshakeLimiter, Incoming};
 use iroh_relay::KeyCache;
-use iroh_relay::http::{CLIENT_AUTH_HEADER, ProtocolVersion, RELAY_PATH, RELAY_PROBE_PATH};
+use iroh_relay::http::{
+    CLIENT_AUTH_HEADER, ProtocolVersion, RELAY_PROBE_RELATIVE_PATH, RELAY_RELATIVE_PATH,
+};
 use iroh_relay::protos::handshake::{self, Mechanism};
 use iroh_relay::server::clients::Clients;
 use iroh_relay::server::streams::RelayedStream;
@@ -90,6 +92,10 @@ impl HttpsService {
     /// Authenticates a client, and hands it to the forwarding service if it is authorised.
     async fn admit(&self, mut frames: Frames, request: Parts) -> Result<(), handshake::Error> {
         let proof = request.headers.get(CLIENT_AUTH_HEADER).cloned();
+        #[allow(
+            deprecated,
+            reason = "the mechanism that can be replayed is refused below"
+        )]
         let client = handshake::serverside(&mut frames, proof).await?;
 
         // If the header is missing or wrong, iroh falls back to having the client sign a challenge.
@@ -145,13 +151,13 @@ async fn upgrade(stream: TlsStream<TcpStream>) -> io::Result<(TlsStream<TcpStrea
 }
 
 fn respond(request: &Request<body::Incoming>) -> Response<String> {
-    let status = match request.uri().path() {
-        RELAY_PATH => match switch_protocols(request) {
+    let status = match request.uri().path().strip_prefix('/') {
+        Some(RELAY_RELATIVE_PATH) => match switch_protocols(request) {
             Some(response) => return response,
             None => StatusCode::BAD_REQUEST,
         },
         // If UDP is blocked, iroh selects a relay only after this request has succeeded.
-        RELAY_PROBE_PATH => StatusCode::OK,
+        Some(RELAY_PROBE_RELATIVE_PATH) => StatusCode::OK,
         _ => StatusCode::NOT_FOUND,
     };
     let mut response = Response::default();

@@ -128,14 +128,14 @@ fn listening_network(count: usize) -> Ws2pNetwork {
 #[test]
 fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
     let mut net = listening_network(8);
-    for index in 1..8 {
-        net.nodes[index].dial(Instant::ZERO, &Ws2pNetwork::url(index - 1));
+    for (index, node) in net.nodes.iter_mut().enumerate().skip(1) {
+        node.dial(Instant::ZERO, &Ws2pNetwork::url(index - 1));
     }
     net.settle();
     // Each node sends its peer document once it has a block. The loop relays documents as a host
     // would.
-    for index in 0..8 {
-        net.nodes[index].set_current(secs(1), stamp(5));
+    for node in &mut net.nodes {
+        node.set_current(secs(1), stamp(5));
     }
     let mut index = 0;
     loop {

@@ -252,8 +252,8 @@ fn chain_download_link_carries_only_requests_and_server_tip_announcements() {
     let link = net.nodes[0].dial_for_sync(Instant::ZERO, &Ws2pNetwork::url(1));
     net.settle();
     assert_eq!((net.links(0), net.links(1)), (1, 1));
-    for node in 0..2 {
-        net.nodes[node].set_current(secs(1), stamp(7));
+    for node in &mut net.nodes[..2] {
+        node.set_current(secs(1), stamp(7));
     }
     net.advance_to(secs(2));
     let heads = net

@@ -304,8 +304,8 @@ fn chain_tip_gossip_crosses_line_topology_and_terminates() {
             .map(|index| new_node(&(index + 1).to_string(), config(index)))
             .collect(),
     );
-    for index in 0..4 {
-        net.nodes[index].dial(Instant::ZERO, &Ws2pNetwork::url(index + 1));
+    for (index, node) in net.nodes[..4].iter_mut().enumerate() {
+        node.dial(Instant::ZERO, &Ws2pNetwork::url(index + 1));
     }
     net.settle();
     net.nodes[0].set_current(secs(1), stamp(9));

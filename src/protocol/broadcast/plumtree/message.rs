@@ -70,7 +70,7 @@ pub enum PlumtreeMessage {
     /// control message is assumed to support only flooding (S-1).
     IHave {
         /// Ids of the announced messages: at most `MAX_IDS`.
-        ids: SmallVec<[MessageId; 2]>,
+        ids: SmallVec<MessageId, 2>,
     },
 }
 
@@ -132,6 +132,6 @@ fn read_ids<Ids: FromIterator<MessageId>>(r: &mut CborReader<'_>) -> Result<Ids,
     }
 }
 
-fn concat_ids(ids: &[MessageId]) -> SmallVec<[u8; 16]> {
+fn concat_ids(ids: &[MessageId]) -> SmallVec<u8, 16> {
     ids.iter().flat_map(|id| id.0.to_be_bytes()).collect()
 }

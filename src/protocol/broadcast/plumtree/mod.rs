@@ -440,7 +440,7 @@ impl Plumtree {
                 !entry.holders.intersects(slot)
             });
             loop {
-                let ids: SmallVec<_> = unannounced.by_ref().take(MAX_IDS).collect();
+                let ids: SmallVec<_, _> = unannounced.by_ref().take(MAX_IDS).collect();
                 if ids.is_empty() {
                     break;
                 }

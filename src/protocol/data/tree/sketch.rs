@@ -119,7 +119,8 @@ impl SketchShape {
     /// `sum` (T-8).
     fn fold(self, longest: &[u64], sum: &mut [u64]) {
         let (first, second) = sum.split_at_mut(self.rows[0]);
-        for (row, sum) in longest.chunks_exact(MAX_ROW_LEN).zip([first, second]) {
+        let (rows, _) = longest.as_chunks::<MAX_ROW_LEN>();
+        for (row, sum) in rows.iter().zip([first, second]) {
             for cells in row.chunks_exact(sum.len()) {
                 for (sum, cell) in sum.iter_mut().zip(cells) {
                     *sum = sum.wrapping_add(*cell);
@@ -439,8 +440,8 @@ impl SketchCache {
         }
 
         let mut sum = alloc::vec![0; shape.cells()];
-        let sketches = self.cells.chunks_exact(MAX_CELLS).skip(first).take(count);
-        for cells in sketches {
+        let (sketches, _) = self.cells.as_chunks::<MAX_CELLS>();
+        for cells in sketches.iter().skip(first).take(count) {
             shape.fold(cells, &mut sum);
         }
         Some(sum)

@@ -10,7 +10,7 @@ use interbot::sim::InsecureCrypto;
 
 use super::chain::{Chain, genesis, key, rules_with, signer, weak_key};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 fn draft(founders: impl IntoIterator<Item = BotId>) -> Result<GenesisDraft, InvalidGenesis> {

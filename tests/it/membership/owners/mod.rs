@@ -18,7 +18,7 @@ use interbot::sim::{Network, Sim};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 const CUTOFF_ALL: Option<UnixMillis> = Some(UnixMillis(0));
 const OP: Command<(), ()> = Command::new("op");
 

@@ -99,7 +99,7 @@ fn geneses() -> Vec<Value> {
         (
             "W of 366 days",
             true,
-            with_rules(|rules| rules.voting_period = Duration::from_secs(366 * 86_400)),
+            with_rules(|rules| rules.voting_period = Duration::from_hours(366 * 24)),
         ),
         (
             "X of 51",

@@ -132,7 +132,7 @@ impl World {
                 };
                 let proposal = self.community.sign_proposal(attacker, round, None, &block);
                 messages.push(ConsensusMessage::Proposal(proposal));
-                block_id = Some(block.id()).filter(|_| !victim.is_multiple_of(3));
+                block_id = (!victim.is_multiple_of(3)).then_some(block.id());
             }
             for &bot in &voters {
                 for kind in [VoteKind::Prevote, VoteKind::Precommit] {

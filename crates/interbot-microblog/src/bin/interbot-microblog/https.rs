@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use interbot_microblog::BlogRequest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -58,7 +59,9 @@ impl Https {
             return Err(with_context(&"no valid certificate found"));
         }
 
-        let config = ClientConfig::builder()
+        let config = ClientConfig::builder_with_provider(crypto_provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| with_context(&error))?
             .with_root_certificates(roots)
             .with_no_client_auth();
         Ok(Self {
@@ -117,4 +120,9 @@ impl Https {
             never = drive => never,
         }
     }
+}
+
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
+    #[allow(deprecated, reason = "it only lacks post-quantum algorithms")]
+    Arc::new(ring::default_provider())
 }

@@ -72,8 +72,8 @@ fn chain_tips_and_documents_are_relayed_between_protocol_versions() {
     net.settle();
     assert_eq!([0, 1, 2, 3].map(|node| net.links(node)), [3, 1, 1, 1]);
     let keys = [0, 1, 2, 3].map(|node| net.nodes[node].key());
-    for node in 0..4 {
-        net.nodes[node].set_current(secs(1), stamp(7));
+    for node in &mut net.nodes[..4] {
+        node.set_current(secs(1), stamp(7));
     }
     net.advance_to(secs(2));
     let mut received = [1, 2].map(|node| heads(&net, node));
