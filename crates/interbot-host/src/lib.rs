@@ -70,6 +70,8 @@ mod key_file;
 #[cfg(feature = "tokio")]
 mod migration;
 #[cfg(feature = "tokio")]
+mod proxy_mark;
+#[cfg(feature = "tokio")]
 mod runtime;
 mod storage;
 mod tls;

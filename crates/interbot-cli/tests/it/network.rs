@@ -191,6 +191,24 @@ fn first_proxy_applies_until_the_owner_deletes_it() {
 }
 
 #[test]
+fn first_start_with_only_the_key_needs_the_proxy_again() {
+    let mut bot = TestBot::new();
+    bot.start("create --proxy socks5://ann:secret@127.0.0.1:1");
+    bot.stop();
+    let key = fs::read_to_string(bot.path("bot/key")).unwrap();
+    assert!(!key.contains("secret@"), "the key file has the password");
+    fs::remove_dir_all(bot.path("bot")).unwrap();
+    fs::create_dir(bot.path("bot")).unwrap();
+    bot.write("bot/key", &key);
+
+    for line in ["run", "create", "create"] {
+        bot.fails(line, 1, "would reveal its IP address");
+    }
+    bot.write("bot/key", &key.replace("# This bot uses a proxy.", ""));
+    assert_eq!(proxy_of_start(&bot, "create --no-listen"), Value::Null);
+}
+
+#[test]
 fn failed_first_start_saves_only_the_proxy() {
     let mut bot = TestBot::new();
     let saved = |bot: &TestBot| fs::read_to_string(bot.path("bot/config.toml")).unwrap();

@@ -19,6 +19,7 @@ use super::{shutdown_signal, unblock};
 use crate::control::{BackupSource, ControlSocket, Server};
 use crate::data_dir::remove_temporary_backups;
 use crate::files::{self, DirLock, storage_error};
+use crate::proxy_mark;
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
 
@@ -45,7 +46,12 @@ struct Home {
 
 impl Location {
     /// Blocks. `control_dir` applies only to custom storage.
-    fn open(self, may_create: bool, control_dir: Option<PathBuf>) -> Result<Home, Error> {
+    fn open(
+        self,
+        may_create: bool,
+        has_proxy: bool,
+        control_dir: Option<PathBuf>,
+    ) -> Result<Home, Error> {
         let dir = match self {
             Self::Custom(identity, storage) => {
                 let lock = control_dir.as_deref().map(lock_control_dir).transpose()?;
@@ -59,6 +65,7 @@ impl Location {
             Self::Dir(path) if may_create => DataDir::open_or_create(path)?,
             Self::Dir(path) => DataDir::open(path)?,
         };
+        proxy_mark::check_and_update(&dir, has_proxy)?;
 
         Ok(Home {
             identity: dir.identity().duplicate(),
@@ -196,6 +203,9 @@ impl Builder {
     /// The bot then resolves no name except the proxy's, allows 30 s for a connection, and has no
     /// addresses except those that it is told to [advertise](Self::advertise). A
     /// [custom transport](Self::transport) would bypass the proxy, so it makes the start fail.
+    ///
+    /// Set the proxy at every start. The data directory's key file only notes that there is one, so
+    /// that a first start with a copy of that file fails without it.
     pub fn proxy(mut self, proxy: Proxy) -> Self {
         self.network.proxy = Some(proxy);
         self
@@ -413,6 +423,7 @@ impl Builder {
             }
         }
         let settings = self.network;
+        let has_proxy = settings.proxy.is_some();
         // The options get these addresses back below, together with those of the listeners.
         let advertised = std::mem::take(&mut options.addresses);
         let plan = unblock(move || settings.check(advertised, has_custom_transports)).await?;
@@ -426,7 +437,7 @@ impl Builder {
             mut storage,
             dir,
             lock,
-        } = unblock(move || location.open(may_create, control_dir)).await?;
+        } = unblock(move || location.open(may_create, has_proxy, control_dir)).await?;
 
         // Open the transports. An address is dialled with the first that supports it, so the custom
         // ones take precedence.
