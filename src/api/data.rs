@@ -119,8 +119,9 @@ request_types! {
     }
 
     /// Reads the writes and deletions of a key that this bot knows, most recent first. Overwritten
-    /// values are kept for 30 days, within a size limit. At most 64 of them, or 1 MiB, are returned
-    /// for each member: its latest, and those that stood for the longest time.
+    /// values are kept for 30 days, within a size limit, and each member's last one without a time
+    /// limit unless the key is deleted. At most 64 of them, or 1 MiB, are returned for each
+    /// member: its latest, and those that stood for the longest time.
     pub struct History {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,

@@ -285,7 +285,7 @@ macro_rules! value_handle {
             }
 
             /// Returns the writes and deletions of `key` that this bot has seen, most recent first.
-            /// Overwritten values are kept for 30 days, within a size limit.
+            /// [`api::History`](crate::api::History) says how long overwritten values are kept.
             ///
             /// # Errors
             ///

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod key;
+mod retracted;
 mod revert;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ pub use revert::RevertReport;
 pub(crate) use revert::{Confidence, Revert};
 
 use crate::case::fold;
+use crate::message::Role;
 use crate::{invalid, text};
 
 pub(crate) const NAMESPACE: &str = "chat-facts";
@@ -155,7 +157,7 @@ impl Fact {
 /// The community's factoids. For each key, the last writer wins.
 ///
 /// These methods respect locks, but apply no rate limits and check no roles: [`Chat`](crate::Chat)
-/// does that for chat users. A lock protects against chat users, not against members of the
+/// does that for chat users, and hides from visitors what its own author has forgotten. A lock protects against chat users, not against members of the
 /// community. Each method fails if the bot has stopped, and each write if the bot is not a member
 /// or its quota is used up.
 #[derive(Clone, Debug)]
@@ -163,6 +165,8 @@ pub struct Facts {
     bot: Bot,
     map: Map<Fact>,
     scope: KeyScope,
+    /// `true` if the texts that their own authors have forgotten are out of reach.
+    is_for_visitor: bool,
 }
 
 impl Facts {
@@ -173,6 +177,7 @@ impl Facts {
             bot: bot.clone(),
             map: bot.map(NAMESPACE),
             scope: KeyScope::default(),
+            is_for_visitor: false,
         }
     }
 
@@ -184,6 +189,19 @@ impl Facts {
             scope: KeyScope::new(channel),
             ..self
         }
+    }
+
+    /// Returns a handle for the commands of a user with this `role`.
+    pub(crate) fn for_role(self, role: Role) -> Self {
+        Self {
+            is_for_visitor: role == Role::Visitor,
+            ..self
+        }
+    }
+
+    /// Returns `true` if the user must neither read nor restore the version at `index` of `history`.
+    pub(crate) fn hides(&self, history: &[FactVersion], index: usize) -> bool {
+        self.is_for_visitor && retracted::is_retracted(history, index)
     }
 
     /// Returns the factoid of `key` without following an alias, or `None` if there is none.
@@ -234,7 +252,8 @@ impl Facts {
             .await
     }
 
-    /// Forgets a factoid for the chat user `by`, and returns it. It can be restored for 30 days.
+    /// Forgets a factoid for the chat user `by`, and returns it. It stays in the
+    /// [`history`](Self::history).
     ///
     /// # Errors
     ///
@@ -262,7 +281,8 @@ impl Facts {
     }
 
     /// Returns the versions of a factoid that this bot has received, starting with the current one.
-    /// Earlier versions are kept for 30 days.
+    /// An earlier version is kept for at least 30 days. If another bot has replaced it, it can stay
+    /// for as long as the community lasts, and also reach later members.
     pub async fn history(&self, key: &Key) -> Result<Vec<FactVersion>, Error> {
         let revisions = self
             .map
@@ -347,15 +367,20 @@ impl Facts {
         }
 
         let text = current.and_then(Fact::unless_forgotten).map(|it| it.text);
-        let target = match version {
-            Some(index) => history.get(index),
-            None => history
-                .iter()
-                .find(|it| it.fact.as_ref().map(|fact| &fact.text) != text.as_ref()),
+        let differs = |it: &FactVersion| it.fact.as_ref().map(|fact| &fact.text) != text.as_ref();
+        let index = version.or_else(|| history.iter().position(differs));
+        let Some(index) = index.filter(|index| *index < history.len()) else {
+            let message = format!("this bot has no such earlier version of `{key}`");
+            return Err(Error::new(ErrorKind::NotFound, message));
         };
-        let message = format!("this bot has no such earlier version of `{key}`");
-        let target = target.ok_or_else(|| Error::new(ErrorKind::NotFound, message))?;
-        Ok(target.fact.clone())
+
+        if self.hides(&history, index) {
+            let message =
+                "its author has forgotten that text, so only a trusted user can restore it";
+            let hint = "`history KEY` lists the other versions";
+            return Err(Error::new(ErrorKind::PermissionDenied, message).with_hint(hint));
+        }
+        Ok(history[index].fact.clone())
     }
 
     /// Returns at most `limit` factoids whose key or text contains `query` in any case, matches in

@@ -55,7 +55,12 @@ pub(crate) async fn execute(
         Command::Alias { key, target } => alias(chat, &facts, &key, &target, nick).await?,
         Command::Forget(key) => {
             let old = facts.forget(&key, nick).await?;
-            format!("Forgot `{key}`.{}", replaced(chat, Some(old)))
+            // The user may be taking back a secret, which the reply must not repeat.
+            if old.is_by(nick) {
+                format!("Forgot `{key}`. Only trusted users can see or restore your text.")
+            } else {
+                format!("Forgot `{key}`.{}", replaced(chat, Some(old)))
+            }
         }
         Command::History(key) => history(chat, message, &key).await?,
         Command::Undo { key, version } => {
@@ -246,7 +251,8 @@ fn max_items(message: &Message) -> usize {
 
 /// Lists the versions of a factoid, newest first, with the numbers that `undo` accepts.
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
-    let versions = chat.facts(message).history(key).await?;
+    let facts = chat.facts(message);
+    let versions = facts.history(key).await?;
     let now = chat.bot().now().await?.wall;
     if versions.is_empty() {
         return Err(facts::unknown(key));
@@ -254,6 +260,7 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
 
     let lines = versions.iter().zip(1..).map(|(version, number)| {
         let content = match &version.fact {
+            Some(_) if facts.hides(&versions, number - 1) => "hidden".into(),
             Some(fact) => format!(
                 "\"{}\"{}",
                 text::excerpt(&fact.text, QUOTE_LEN),

@@ -430,3 +430,49 @@ fn failed_undo_delays_nothing_on_a_lone_bot() {
         assert_eq!(text(&bots[0], "tea").await, "hot");
     });
 }
+
+#[test]
+fn text_that_its_author_has_forgotten_is_only_for_trusted_users() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = community(&sim, ["ann", "bob"]).await;
+        ann.ask("cleo", "learn wiki = good").await;
+        ann.ask("dan", "learn wiki = hunter2 typo").await;
+        ann.ask("dan", "learn wiki = hunter2").await;
+        let reply = bob.ask("Dan", "forget wiki").await;
+        assert!(!reply.contains("hunter2"), "{reply}");
+
+        // The `forget` has expired by then, but the text that another bot has stored has not.
+        for days in [0, 31] {
+            sim.fast_forward(Duration::from_hours(24 * days)).await;
+            for bot in [&ann, &bob] {
+                for command in ["history wiki", "undo wiki", "undo wiki #2", "undo wiki #3"] {
+                    let reply = bot.ask("eve", command).await;
+                    assert!(!reply.contains("hunter2"), "{command}: {reply}");
+                }
+                let history = bot.ask_as("olga", Role::Trusted, "history wiki").await;
+                assert_contains(history, "hunter2");
+                assert_eq!(text(bot, "wiki").await, "");
+                if days == 0 {
+                    assert_contains(bot.ask("eve", "history wiki").await, "good");
+                }
+            }
+        }
+
+        // What a trusted user has restored, and somebody else has forgotten, is no secret.
+        bob.ask_as("olga", Role::Trusted, "undo wiki").await;
+        bob.ask("eve", "forget wiki").await;
+        bob.ask("joe", "undo wiki").await;
+        assert_eq!(text(&bob, "wiki").await, "hunter2");
+    });
+}
+
+#[test]
+fn author_who_forgets_a_vandals_text_retracts_none_of_their_own() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        vandalise(&bot, "tea").await;
+        assert_contains(bot.ask("cleo", "forget tea").await, "spam");
+        bot.ask("joe", "undo tea #3").await;
+        assert_eq!(text(&bot, "tea").await, "good");
+    });
+}

@@ -680,7 +680,7 @@ parameters! {
         by: String,
     }
 
-    /// Lists the versions of a factoid from the last 30 days, starting with the current one.
+    /// Lists the versions of a factoid that this bot has, starting with the current one.
     ChatFactHistory in channel {
         /// The key, in any case.
         key: Key,
