@@ -144,7 +144,7 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
 
     // Side effects on other proposals, and on bots that have not been upgraded.
     let state = ledger.state();
-    warnings.extend(superseded_removals(ledger, change));
+    warnings.extend(superseded_proposals(ledger, change));
     warnings.extend(change.version_above(ledger.version()).map(|version| {
         format!(
             "Bots without protocol version {version} would be cut off until their owners upgrade \
@@ -194,18 +194,18 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
     warnings
 }
 
-/// Describes the open removals that `change` would void without being a removal itself (M-19). A
-/// milder change, such as a demotion, could otherwise end one unnoticed.
-fn superseded_removals(ledger: &Ledger, change: &Change) -> impl Iterator<Item = String> {
+/// Describes the open proposals whose end the owner may not expect if `change` passes (M-19).
+fn superseded_proposals(ledger: &Ledger, change: &Change) -> impl Iterator<Item = String> {
     let is_removal = |change: &Change| matches!(change, Change::Remove { .. });
-    let subject = change.subject();
-    // A rename voids nothing. An amendment, which has no subject, voids all proposals, and any
-    // other change voids those about its subject.
-    let is_superseded = move |open: &&ProposalRecord| {
-        is_removal(&open.change)
-            && !is_removal(change)
-            && !ledger.state().is_rename(change)
-            && (subject.is_none() || subject == open.change.subject())
+    let is_superseded = move |open: &&ProposalRecord| match change {
+        Change::Amend(_) => open.change != *change,
+        // A milder change, such as a demotion, ends a removal of its subject. A rename ends nothing.
+        _ => {
+            is_removal(&open.change)
+                && !is_removal(change)
+                && !ledger.state().is_rename(change)
+                && open.change.subject() == change.subject()
+        }
     };
     let superseded = ledger.state().proposals().filter(is_superseded);
     superseded.map(move |open| {
@@ -214,6 +214,39 @@ fn superseded_removals(ledger: &Ledger, change: &Change) -> impl Iterator<Item =
             open.id.number,
             describe_change(ledger, &open.change)
         )
+    })
+}
+
+/// Says what has ended a superseded proposal, or returns `None` for any other outcome.
+fn explain_outcome(ledger: &Ledger, decision: &Decision) -> Option<String> {
+    if decision.outcome != ProposalOutcome::Superseded {
+        return None;
+    }
+
+    // The ledger does not record the cause, but it is in the same block (M-13, M-19, M-20).
+    let subject = decision.proposal.change.subject();
+    let cause = ledger.decisions().rev().find(|other| {
+        let other_subject = other.proposal.change.subject();
+        other.height == decision.height
+            && matches!(
+                other.outcome,
+                ProposalOutcome::Passed | ProposalOutcome::Inapplicable
+            )
+            && other.renamed_from.is_none()
+            && (other_subject.is_none() || other_subject == subject)
+    });
+
+    let Some(cause) = cause else {
+        return Some("It has ended because that member has resigned, left or been removed.".into());
+    };
+    let number = cause.proposal.id.number;
+    Some(match cause.proposal.change {
+        Change::Amend(_) => format!(
+            "It has ended because proposal {number} has changed the rules. It can be proposed again."
+        ),
+        _ => {
+            format!("It has ended because proposal {number}, about the same bot, has passed first.")
+        }
     })
 }
 
@@ -292,6 +325,7 @@ pub(crate) fn describe_proposal(
         thresholds: decision.map_or(state.thresholds(), |decision| decision.tally.thresholds),
         remaining_ms: None,
         outcome: decision.map(|decision| decision.outcome),
+        explanation: decision.and_then(|decision| explain_outcome(ledger, decision)),
         height: decision.map_or(proposal.height, |decision| decision.height),
     }
 }

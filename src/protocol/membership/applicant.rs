@@ -48,7 +48,7 @@ pub enum JoinState {
     InvalidInvitation,
     /// The application has ended because the inviter has revoked the invitation.
     Revoked,
-    /// The application has ended because the members did not admit this bot.
+    /// The application has ended without an admission. The inviter does not report the cause.
     Rejected,
     /// The application has ended because the inviter's ledger does not contain the invitation's
     /// checkpoint.
@@ -98,7 +98,9 @@ impl fmt::Display for JoinState {
                  Ask a member for a new one."
             }
             Self::Rejected => {
-                "The members did not admit this bot. To apply again, ask for a new invitation."
+                "The application has ended without an admission, for example by a vote or by a \
+                 change of the rules. The inviter's owner can see why. To apply again, ask for a \
+                 new invitation."
             }
             Self::LedgerMismatch => {
                 "The inviter's membership history does not match its invitation. Ask a member for \

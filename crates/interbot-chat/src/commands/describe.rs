@@ -147,11 +147,13 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
             ProposalOutcome::Inapplicable => "passed, but could not take effect",
             ProposalOutcome::Rejected => "was rejected",
             ProposalOutcome::Withdrawn => "was withdrawn",
-            ProposalOutcome::Superseded => "was superseded by another decision",
+            ProposalOutcome::Superseded => "was superseded",
             ProposalOutcome::Cancelled => "was cancelled by a recovery",
             _ => "was closed",
         };
-        return format!("Proposal {number} {outcome} ({tally}): {summary}.");
+        let explanation = proposal.explanation.as_ref();
+        let explanation = explanation.map_or_default(|text| format!(" {text}"));
+        return format!("Proposal {number} {outcome} ({tally}): {summary}.{explanation}");
     }
 
     let advice = match proposal.own_vote {

@@ -89,12 +89,13 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             )
         }
         Event::Decided { proposal } => format!(
-            "Proposal {} {} ({} yes, {} no): {}.",
+            "Proposal {} {} ({} yes, {} no): {}.{}",
             proposal.number,
             token(&proposal.outcome),
             proposal.yes.len(),
             proposal.no.len(),
-            proposal.summary
+            proposal.summary,
+            (proposal.explanation.as_ref()).map_or_default(|text| format!(" {text}"))
         ),
         Event::MemberAdded { member } => format!("{} is now a member.", label(member)),
         Event::MemberRemoved { message, .. } | Event::MemberChanged { message, .. } => {

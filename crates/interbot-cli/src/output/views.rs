@@ -311,6 +311,10 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Author", label(&proposal.author).into()),
         ("Reason", or_dash(&proposal.reason)),
         ("State", proposal_state(proposal)),
+    ]);
+    let explanation = proposal.explanation.as_deref();
+    rows.extend(explanation.map(|text| ("Cause", text.into())));
+    rows.extend([
         ("Needs", format!("{needed}, among {voters}").into()),
         ("Yes", labels(&proposal.yes).into()),
         ("No", labels(&proposal.no).into()),
