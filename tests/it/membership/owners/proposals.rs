@@ -292,8 +292,80 @@ fn open_rename_ends_when_its_subject_leaves() {
         }
         dan.leave().await.unwrap();
         sim.sleep(MINUTE).await;
-        let outcome = ann.proposal(1).await.unwrap().outcome;
-        assert_eq!(outcome, Some(api::ProposalOutcome::Superseded));
+        let ended = ann.proposal(1).await.unwrap();
+        assert_eq!(ended.outcome, Some(api::ProposalOutcome::Superseded));
+        assert!(ended.explanation.unwrap().contains("left"));
+    });
+}
+
+#[test]
+fn amendment_names_the_proposals_that_it_ends() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        sim.stop(&cleo).await;
+        let dan = sim.join("dan", invite(&ann, InvitedRole::Learner).await);
+        let dan = dan.await;
+        sim.sleep(MINUTE).await;
+
+        let amendment = ProposedChange::amend(api::Rules::fixed_threshold(100, 3));
+        let check = api::CheckProposal::new(amendment.clone());
+        for told in [
+            bob.request(check).await.unwrap().concat(),
+            propose(&sim, &bob, amendment).await.message,
+            ann.proposal(2).await.unwrap().warnings.concat(),
+            ann.vote(2, Choice::Yes).await.unwrap().message,
+        ] {
+            assert!(told.contains("ends proposal 1, to admit"), "{told}");
+            assert!(!told.contains("ends proposal 2"), "{told}");
+        }
+
+        sim.sleep(MINUTE).await;
+        let cause = ann.proposal(1).await.unwrap().explanation.unwrap();
+        assert!(
+            cause.contains("proposal 2 has changed the rules"),
+            "{cause}"
+        );
+        let told = dan.status().await.unwrap().joining.unwrap().message;
+        assert!(told.contains("change of the rules"), "{told}");
+    });
+}
+
+#[test]
+fn proposers_vote_counts_when_the_request_returns() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        sim.stop(&cleo).await;
+        let receipt = ann.propose(admission("dan"), "").await.unwrap();
+        assert_eq!((receipt.proposal, receipt.pending), (Some(1), None));
+        sim.stop(&ann).await;
+        sim.sleep(MINUTE).await;
+        assert_eq!(only_proposal(&bob).await.yes.len(), 1);
+    });
+}
+
+#[test]
+fn pending_proposal_ends_only_when_its_vote_counts_also_after_a_restart() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.stop(&bob).await;
+        let receipt = ann.propose(admission("dan"), "").await.unwrap();
+        sim.stop(&ann).await;
+
+        let ann = sim.restart(&ann).await;
+        let mut events = ann.events();
+        sim.restart(&bob).await;
+        let ended = loop {
+            if let Some(Ok(Event::SubmissionEnded {
+                submission,
+                proposal,
+                ..
+            })) = events.next().await
+            {
+                break (Some(submission), proposal);
+            }
+        };
+        assert_eq!(ended, (receipt.pending, Some(1)));
+        assert_eq!(only_proposal(&ann).await.yes.len(), 1);
     });
 }
 
