@@ -277,6 +277,22 @@ def test_only_a_sole_member_migrates_with_the_data(testbed, bots):
     bots[0].expect_status(bots[-1], None)
 
 
+@recipe("Which data a move takes along")
+def test_unrelated_scores_are_added_by_importing_their_sums(testbed):
+    old, new = Bot(testbed, "old", "create"), Bot(testbed, "new", "create")
+    for bot, amount in [(old, 3), (new, 4)]:
+        bot.run(f"increment chat-karma rust {amount}")
+        bot.run(f"export chat-karma {bot.name}.jsonl")
+    old.run("migrate " + new.json("invite --role learner")["invitation"])
+    until(lambda: "has moved" in execute(old.name, "migrate", None).stdout)
+    assert new.run("get chat-karma rust").strip() == "4"
+
+    guide = (ROOT / "src/manual/owners.md").read_text()
+    subprocess.run(re.search("^jq .*", guide, re.MULTILINE)[0], shell=True, check=True)
+    new.run("import chat-karma sums.jsonl --overwrite")
+    assert new.run("get chat-karma rust").strip() == "7"
+
+
 @recipe("return after leaving or a removal")
 def test_former_member_returns(testbed):
     ann, bob = community(testbed, 2)

@@ -8,51 +8,20 @@ use interbot::client::Bot;
 use super::{MigrationReport, ValueKey};
 use crate::transfer::{self, Order, writable};
 
-/// The per-author namespace whose keys are the communities from which a bot has added counters. It
-/// is replicated, so that it outlasts a restored backup. A bot reads only its own markers.
-const MARKERS: &str = "migrated-counters";
-
 /// Copies the data of `source` to `target`, which has the same key in another community.
 ///
 /// `target` must be offline, and its state must be discarded after an error.
 pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationReport, Error> {
-    // A bot that was restored from a backup can repeat its move. A marker shows that `target` has
-    // the counters of this community already, which must not be added twice.
-    let community = source.status().await?.community;
-    let markers = target.per_author::<Json>(MARKERS);
-    let is_repeated = markers.get(target.id(), &community).await?.is_some();
-
     let mut report = MigrationReport::default();
     for api::NamespaceInfo {
         namespace, kind, ..
     } in source.request(api::ListNamespaces::new()).await?
     {
-        // The markers describe the counters of `source`, so they are not data to take along.
-        if (&*namespace, kind) == (MARKERS, MergeKind::PerAuthor) {
-            continue;
-        }
-
         // `left_behind` counts the per-author values of other bots, which this one cannot write.
         let (mut entries, left_behind) = writable(source, &namespace, kind, Order::Date).await?;
         report.left_behind += left_behind;
         let (existing, _) = writable(target, &namespace, kind, Order::Key).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
-
-        // A batch sets the total of a counter, so adding to it means writing the sum. For
-        // everything else, the new community keeps its own values and deletions. That includes the
-        // counters of a repeated move, of which only the missing ones are written.
-        let mode = if kind == MergeKind::Counter && !is_repeated {
-            // Only the marker's presence matters. It can precede the counters, because all these
-            // writes are discarded after an error.
-            markers.put(&community, &Json::from_raw("{}")).await?;
-            for entry in &mut entries {
-                let total: i64 = existing.get(&entry.key).map_or(Ok(0), Json::decode)?;
-                entry.value = Json::encode(&total.saturating_add(entry.value.decode()?))?;
-            }
-            WriteMode::Overwrite
-        } else {
-            WriteMode::SkipExistingAndDeleted
-        };
 
         // A key that already has the same value would be skipped, and reported as a conflict. It
         // counts as taken along instead.
@@ -60,10 +29,29 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
         report.taken += (count - entries.len()) as u64;
 
-        let batch = api::PutBatch::new(namespace, entries)
-            .with_kind(kind)
-            .with_mode(mode);
-        write(target, batch, &mut report).await?;
+        // Two totals of a counter may have a common past, so they are never added. The greater
+        // one probably includes the other. Otherwise the new community keeps its own values and
+        // deletions.
+        let magnitude = |total: &Json| total.decode().map_or(0, i64::unsigned_abs);
+        let (greater, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| {
+            let there = existing.get(&entry.key);
+            kind == MergeKind::Counter
+                && there.is_some_and(|there| magnitude(&entry.value) > magnitude(there))
+        });
+        report.replaced.extend(greater.iter().map(|entry| ValueKey {
+            namespace: namespace.clone(),
+            key: entry.key.clone(),
+        }));
+
+        for (entries, mode) in [
+            (greater, WriteMode::Overwrite),
+            (others, WriteMode::SkipExistingAndDeleted),
+        ] {
+            let batch = api::PutBatch::new(&namespace, entries)
+                .with_kind(kind)
+                .with_mode(mode);
+            write(target, batch, &mut report).await?;
+        }
     }
     Ok(report)
 }

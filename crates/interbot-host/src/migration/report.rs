@@ -18,6 +18,8 @@ pub struct MigrationReport {
     pub left_behind: u64,
     /// The keys for which the new community has kept its own value, or its own deletion.
     pub kept: Vec<ValueKey>,
+    /// The counters whose total in the new community was replaced by one of greater magnitude.
+    pub replaced: Vec<ValueKey>,
     /// `true` if the old community has other members and has not confirmed that the bot left.
     pub is_still_member: bool,
     /// `true` if the bot has moved before the members that stay had confirmed all of its data.
@@ -75,15 +77,16 @@ impl fmt::Display for MigrationReport {
             )?;
         }
 
-        if let count @ 1.. = self.kept.len() {
-            let listed = self.kept.iter().take(MAX_LISTED_KEYS);
-            let keys = Vec::from_iter(listed.map(ToString::to_string)).join(", ");
-            let rest = if count > MAX_LISTED_KEYS { ", …" } else { "" };
-            write!(
-                f,
-                "\nKeys where the new community's version was kept: {count} ({keys}{rest})."
-            )?;
-        }
+        list_keys(
+            f,
+            "Keys where the new community's version was kept",
+            &self.kept,
+        )?;
+        list_keys(
+            f,
+            "Counters where this bot's greater total was taken",
+            &self.replaced,
+        )?;
 
         if self.may_have_left_data {
             f.write_str("\nThe old community has not confirmed having all of this bot's data. ")?;
@@ -109,4 +112,15 @@ impl fmt::Display for MigrationReport {
         }
         Ok(())
     }
+}
+
+/// Writes a line with the number of `keys` and the first of them, unless there are none.
+fn list_keys(f: &mut fmt::Formatter<'_>, title: &str, keys: &[ValueKey]) -> fmt::Result {
+    let count @ 1.. = keys.len() else {
+        return Ok(());
+    };
+    let listed = keys.iter().take(MAX_LISTED_KEYS);
+    let listed = Vec::from_iter(listed.map(ToString::to_string)).join(", ");
+    let rest = if count > MAX_LISTED_KEYS { ", …" } else { "" };
+    write!(f, "\n{title}: {count} ({listed}{rest}).")
 }
