@@ -210,7 +210,10 @@ constructors! {
     Vote(proposal: impl Into<String>, choice: Choice) {}
     Withdraw(proposal: impl Into<String>) {}
     Resign() {}
-    Leave() {}
+    Leave() {
+        with_force(force: bool);
+        with_wait_only(wait_only: bool);
+    }
     GetProof(proposal: impl Into<String>) {}
     PrepareRecovery(voters: Vec<String>) {
         with_height(height: impl Into<Option<u64>>);

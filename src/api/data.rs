@@ -280,10 +280,6 @@ request_types! {
     /// is fast, or if it has no link. It waits for a link only in the first seconds after a start.
     ///
     /// A member that has confirmed the data can take another 30 seconds to store it.
-    ///
-    /// A confirmation needs a round trip in which this bot writes nothing. A bot that keeps writing
-    /// quickly may thus get none, although its writes arrive. Pause the writes, after which the
-    /// confirmation can take another minute.
     pub struct ReplicateData {
         /// How long to wait.
         pub timeout_ms: u64,

@@ -304,6 +304,8 @@ api_types! {
         Paused,
         /// This bot needs a later release, or soon may. `upgrade` in its status says why.
         Upgrade,
+        /// This bot is to leave or move, and waits until a member has all its data.
+        Departure,
     }
 }
 

@@ -128,11 +128,14 @@ impl Bot {
         self.request(api::Resign {})
     }
 
-    /// Leaves the community. The values that this bot has written stay valid.
+    /// Leaves the community, once a member has this bot's data. Its values stay valid.
     ///
-    /// The receipt's message says if members may [lack some of them](api::Leave).
+    /// # Errors
+    ///
+    /// Returns an error if no member confirms the data. [`api::Leave`] has the limits of the wait,
+    /// and the option to leave regardless.
     pub fn leave(&self) -> Pending<Receipt> {
-        self.request(api::Leave {})
+        self.request(api::Leave::new())
     }
 
     /// Returns a proof of how the proposal with this number or id was closed. It can be verified

@@ -342,16 +342,14 @@ def test_last_listener_is_warned_before_it_leaves(testbed):
     assert warning in execute(ann.name, f"migrate {elsewhere}").stderr
 
 
-def test_leave_warns_of_data_that_no_member_has(testbed):
+def test_leave_refuses_to_abandon_data_without_force(testbed):
     ann, bob = community(testbed, 2)
-    warning = f"may not have reached {bob.name}"
-    ann.run("put facts tea hot")
-    assert warning not in execute(ann.name, "leave", 2).stderr
-
     bob.stop()
     ann.run("put facts tea cold")
-    assert warning in execute(ann.name, "leave", 2).stderr
-    assert "may be left behind" in ann.run("leave --yes")
+    refusal = execute(ann.name, "leave --yes", 6).stderr
+    assert "waits with its departure" in refusal and "has not left" in refusal
+    assert ann.json("health")["pending_submissions"] == 0
+    assert "may be left behind" in ann.run("leave --yes --force")
 
 
 def test_signal_reports_lost_posts_without_failing(testbed):

@@ -16,24 +16,16 @@ impl Requests {
         self.answer(core, id, reply);
     }
 
-    /// Continues one request that has waited for the neighbours to have this bot's data. Returns
-    /// `false` if there is none to continue.
-    pub(super) fn finish_replication(&mut self, core: &mut Core) -> bool {
+    /// Submits or fails one departure that has waited for the neighbours. Returns `false` if there
+    /// is none.
+    pub(super) fn finish_departure(&mut self, core: &mut Core) -> bool {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
-        let finished = self
-            .replications
-            .pop_finished(cx, &self.readiness, !self.stop.is_running());
-        let Some((id, replication, unconfirmed)) = finished else {
+        let is_stopping = !self.stop.is_running();
+        let Some((id, clearance)) = self.departures.pop_finished(cx, is_stopping) else {
             return false;
         };
 
-        let reply = if replication.is_departure {
-            let since = replication.requested_at;
-            self.voting
-                .leave(cx, &self.readiness, id, since, &unconfirmed)
-        } else {
-            Ok(Reply::Now(Response::ReplicateData(unconfirmed)))
-        };
+        let reply = clearance.and_then(|it| self.voting.leave(cx, &self.readiness, id, it));
         self.answer(core, id, reply);
         true
     }
@@ -183,7 +175,7 @@ impl Requests {
             Request::Vote(params) => self.voting.vote(cx, &self.readiness, id, &params),
             Request::Withdraw(params) => self.voting.withdraw(cx, &self.readiness, id, &params),
             Request::Resign(_) => self.voting.resign(cx, &self.readiness, id),
-            Request::Leave(_) => self.replications.prepare_departure(cx, id),
+            Request::Leave(params) => Ok(self.departures.wait(cx, id, params)),
             Request::GetProof(params) => proposals::get_proof(cx, &params),
             Request::PrepareRecovery(params) => self.recoveries.prepare(cx, &params),
             Request::FetchCheckpoint(params) => self.recoveries.fetch(cx, id, &params),

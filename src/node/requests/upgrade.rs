@@ -78,9 +78,11 @@ fn need_by_ledger(core: &Core) -> Option<UpgradeNeed> {
 /// On an outdated bot, refuses the requests that would otherwise fail with misleading advice.
 pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     match request {
-        Request::Connect(_) | Request::Invite(_) | Request::Vote(_) | Request::Withdraw(_) => {
-            require_current(core)
-        }
+        Request::Connect(_)
+        | Request::Invite(_)
+        | Request::Leave(_)
+        | Request::Vote(_)
+        | Request::Withdraw(_) => require_current(core),
         _ => Ok(()),
     }
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 mod clocks;
+mod departures;
 mod load;
 mod model;
 mod posts;

@@ -8,20 +8,20 @@ use interbot::sim::PathConfig;
 
 use super::*;
 
-async fn slow_community(sim: &Sim, bytes_per_second: u32) -> [Bot; 3] {
+pub(super) async fn slow_community(sim: &Sim, bytes_per_second: u32) -> [Bot; 3] {
     let mut path = PathConfig::default();
     path.bytes_per_second = Some(bytes_per_second);
     sim.with_network(|net| net.set_default_path(path));
     sim.community(["ann", "bob", "cleo"]).await
 }
 
-async fn put_large_values(bot: &Bot, count: u64) {
+pub(super) async fn put_large_values(bot: &Bot, count: u64) {
     for key in 0..count {
         put(bot, &key.to_string(), &format!("{key:020000}")).await;
     }
 }
 
-async fn count_values(bot: &Bot) -> u64 {
+pub(super) async fn count_values(bot: &Bot) -> u64 {
     bot.map::<String>("facts").len("").await.unwrap()
 }
 
@@ -131,49 +131,6 @@ fn bot_is_no_longer_synchronised_once_a_neighbour_with_more_data_returns() {
         }
         sim.sleep(2 * SECOND).await;
         assert!(!is_synchronised(&bots[0]).await && !is_synchronised(&bots[1]).await);
-    });
-}
-
-#[test]
-fn departure_waits_for_the_data_or_says_that_some_is_left_behind() {
-    for (count, is_cut_off, clock_offset, is_complete) in [
-        (4, false, Duration::ZERO, true),
-        (40, false, Duration::ZERO, false),
-        (1, true, Duration::ZERO, false),
-        (1, false, HOUR, false),
-    ] {
-        Sim::run(1, async |sim| {
-            let [ann, bob, cleo] = slow_community(&sim, 40_000).await;
-            let ann = restart(&sim, &ann, ahead(clock_offset)).await;
-            sim.sleep(MINUTE).await;
-            if is_cut_off {
-                sim.partition([&ann], []);
-            }
-            put_large_values(&ann, count).await;
-
-            let start = sim.now();
-            let message = ann.leave().await.unwrap().message;
-            assert!(sim.now().since(start) <= 11 * SECOND);
-            assert_eq!(!message.contains("left behind"), is_complete, "{message}");
-            for bot in [&bob, &cleo] {
-                assert_eq!(count_values(bot).await == count, is_complete);
-            }
-        });
-    }
-}
-
-#[test]
-fn departure_just_after_a_start_waits_for_the_first_link() {
-    Sim::run(1, async |sim| {
-        let [ann, bob, _] = slow_community(&sim, 40_000).await;
-        sim.partition([&ann], []);
-        put_large_values(&ann, 2).await;
-        sim.crash(&ann);
-        sim.heal();
-
-        let receipt = sim.restart(&ann).await.leave().await.unwrap();
-        assert_eq!(receipt.message, "This bot leaves the community.");
-        assert_eq!(count_values(&bob).await, 2);
     });
 }
 

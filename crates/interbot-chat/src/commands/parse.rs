@@ -93,7 +93,9 @@ pub(crate) enum CommunityCommand {
     },
     Join(String),
     Resign,
-    Leave,
+    Leave {
+        force: bool,
+    },
 }
 
 /// The word after `propose`.
@@ -136,7 +138,7 @@ impl Command {
             Self::Ban { .. }
             | Self::Unban { .. }
             | Self::Community(Invite(_) | Revoke(_) | Vote(..) | Propose(..) | Withdraw(_))
-            | Self::Community(Connect { .. } | Join(_) | Resign | Leave) => false,
+            | Self::Community(Connect { .. } | Join(_) | Resign | Leave { .. }) => false,
         }
     }
 }
@@ -246,7 +248,8 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         }),
         ("join", [_, ..]) => community(CommunityCommand::Join(text.into())),
         ("resign", []) => community(CommunityCommand::Resign),
-        ("leave", []) => community(CommunityCommand::Leave),
+        ("leave", []) => community(CommunityCommand::Leave { force: false }),
+        ("leave", ["force"]) => community(CommunityCommand::Leave { force: true }),
         _ => Err(spec.usage_error()),
     }
 }

@@ -51,15 +51,16 @@ impl CommunityCommand {
             }
             Self::Join(invitation) => return join(chat, &invitation, &message.nick).await,
             Self::Resign => bot.resign().await?.message,
-            Self::Leave => leave(bot).await?,
+            Self::Leave { force } => leave(bot, force).await?,
         };
         Ok(text.into())
     }
 }
 
-async fn leave(bot: &Bot) -> Result<String, Error> {
+async fn leave(bot: &Bot, force: bool) -> Result<String, Error> {
     let warning = last_listener_warning(&bot.members().await?, bot.id());
-    Ok(with_warning(&bot.leave().await?.message, warning))
+    let receipt = bot.request(api::Leave::new().with_force(force)).await?;
+    Ok(with_warning(&receipt.message, warning))
 }
 
 fn with_warning(text: &str, warning: Option<&str>) -> String {

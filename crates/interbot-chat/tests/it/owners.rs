@@ -128,6 +128,37 @@ fn only_the_last_listener_is_warned_when_it_leaves() {
 }
 
 #[test]
+fn leave_needs_a_member_that_has_the_data_or_force() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        sim.stop(&mugbot.bot).await;
+        teabot.ask("ann", "learn tea = hot").await;
+
+        assert_contains(teabot.command("leave").await, "add the option `force`");
+        assert_contains(teabot.notices().concat(), "waits with its departure");
+        assert_contains(teabot.command("leave force").await, "may be left behind");
+    });
+}
+
+#[test]
+fn leave_outlasts_the_timeout_of_commands_on_a_slow_line() {
+    Sim::run(1, async |sim| {
+        let mut path = interbot::sim::PathConfig::default();
+        path.bytes_per_second = Some(8_000);
+        sim.with_network(|net| net.set_default_path(path));
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        let pages = (0..40).map(|key| (key.to_string(), format!("{key:020000}")));
+        let _ = teabot.bot.map("pages").put_many(pages).await.unwrap();
+
+        let leave = Message::private("olga", "leave").with_role(Role::Owner);
+        teabot.chat.handle_message(leave);
+        sim.sleep(seconds(200)).await;
+        assert_contains(teabot.texts().concat(), "This bot leaves the community.");
+        assert_eq!(mugbot.bot.map::<String>("pages").len("").await, Ok(40));
+    });
+}
+
+#[test]
 fn last_listener_is_warned_when_it_moves_unless_it_is_alone() {
     Sim::run(1, async |sim| {
         let [teabot, _mugbot] = community(&sim, ["teabot", "mugbot"]).await;

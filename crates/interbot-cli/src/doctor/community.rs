@@ -455,7 +455,7 @@ impl Facts {
         }
     }
 
-    /// Returns the recent warnings for which there is no check, newest first.
+    /// Returns the recent warnings about problems for which there is no check, newest first.
     fn warnings(&self) -> impl Iterator<Item = Finding> {
         self.events.iter().filter_map(|past| {
             let Event::Warning(warning) = &past.event else {
@@ -464,7 +464,8 @@ impl Facts {
             let has_check = matches!(
                 (warning.kind, &warning.member),
                 (
-                    WarningKind::DuplicateIdentity
+                    WarningKind::Departure
+                        | WarningKind::DuplicateIdentity
                         | WarningKind::OtherBranch
                         | WarningKind::Paused
                         | WarningKind::Upgrade,

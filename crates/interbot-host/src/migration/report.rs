@@ -22,7 +22,8 @@ pub struct MigrationReport {
     pub replaced: Vec<ValueKey>,
     /// `true` if the old community has other members and has not confirmed that the bot left.
     pub is_still_member: bool,
-    /// `true` if the bot has moved before the members that stay had confirmed all of its data.
+    /// `true` if no member of the old community has confirmed the bot's data. The bot has then moved
+    /// without leaving that community.
     pub may_have_left_data: bool,
     /// The directory that holds the state from before the move.
     pub previous_state: Option<PathBuf>,
@@ -89,9 +90,8 @@ impl fmt::Display for MigrationReport {
         )?;
 
         if self.may_have_left_data {
-            f.write_str("\nThe old community has not confirmed having all of this bot's data. ")?;
-            f.write_str("If values there are missing or outdated, export the previous data, ")?;
-            f.write_str("and use `interbot import --overwrite` there, first with --dry-run.")?;
+            f.write_str("\nNo member of the old community has confirmed having this bot's data, ")?;
+            f.write_str("so its latest writes may be only in the previous data.")?;
         }
 
         if self.is_still_member {

@@ -30,7 +30,7 @@ pub use responder::{SyncReply, respond};
 
 use super::tree::{EstimatorCells, Prefix, Tree, TreeEntry};
 use crate::wire::DecodeError;
-use encoding::SyncRequest;
+use encoding::{SyncRequest, SyncResponse};
 
 /// Maximum length of a sync request or response, in bytes.
 pub const MAX_SYNC_MESSAGE_LEN: usize = 16_128;
@@ -128,6 +128,14 @@ pub(crate) fn request_kind(request: &[u8]) -> Result<RequestKind, DecodeError> {
         SyncRequest::Compare { .. } => RequestKind::CompareSubtree,
         SyncRequest::Upload(_) => RequestKind::Upload,
     })
+}
+
+/// Returns the length of the entries in a response, which is 0 if it is malformed.
+pub(crate) fn entries_len(response: &[u8]) -> usize {
+    match SyncResponse::decode(response) {
+        Ok((_, SyncResponse::Difference { entries, .. })) => entries.len(),
+        _ => 0,
+    }
 }
 
 /// Iterates in key order over the subtrees `bits` levels below `prefix`.

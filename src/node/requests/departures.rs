@@ -1,0 +1,168 @@
+//! Holds a departure back until a neighbour has this bot's data, because the members accept none
+//! from a former member (M-49.6).
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use core::time::Duration;
+
+use super::{Reply, RequestContext};
+use crate::api::{self, Error, ErrorKind, RequestId, WarningKind};
+use crate::protocol::data::replica::Holding;
+use crate::time::Instant;
+
+/// How long a departure waits for all neighbours. After that, one suffices.
+const BRIEF_WAIT: Duration = Duration::from_secs(5);
+/// How long a departure waits while no neighbour can confirm the data. It covers a member's restart.
+const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the transfer may stand still. It exceeds the pause after a failed session (R-7.3).
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after which a departure fails in any case. A neighbour can feign progress for ever.
+const MAX_WAIT: Duration = Duration::from_hours(1);
+/// The interval at which the owner hears that the bot is still waiting.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Departures(BTreeMap<RequestId, Departure>);
+
+struct Departure {
+    holding: Holding,
+    params: api::Leave,
+    /// The replica's count of synchronised bytes at the request, and at `progress_at`.
+    bytes_at_start: u64,
+    bytes: u64,
+    progress_at: Instant,
+    notice_at: Instant,
+    deadline: Instant,
+}
+
+/// The end of a departure's wait.
+#[derive(Clone, Copy)]
+pub(super) enum Clearance {
+    /// The departure is to be submitted.
+    Submit { is_confirmed: bool },
+    /// The request asked only for the wait.
+    Stay,
+}
+
+impl Departures {
+    pub(super) fn wait(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        id: RequestId,
+        params: api::Leave,
+    ) -> Reply {
+        let now = cx.now();
+        let replica = cx.core.replica();
+        let departure = Departure {
+            holding: replica.holding(now),
+            params,
+            bytes_at_start: replica.synced_bytes(),
+            bytes: replica.synced_bytes(),
+            progress_at: now,
+            notice_at: now + BRIEF_WAIT,
+            deadline: now + OBSTACLE_TIMEOUT,
+        };
+        self.0.insert(id, departure);
+        Reply::Later
+    }
+
+    /// Removes and returns a departure whose wait is over.
+    pub(super) fn pop_finished(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        is_stopping: bool,
+    ) -> Option<(RequestId, Result<Clearance, Error>)> {
+        let (id, result) = self.0.iter_mut().find_map(|(id, departure)| {
+            Some((*id, departure.advance(cx, is_stopping).transpose()?))
+        })?;
+        self.0.remove(&id);
+        Some((id, result))
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.0.remove(&id);
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        let departures = self.0.values();
+        departures.map(|it| it.notice_at.min(it.deadline)).min()
+    }
+}
+
+impl Departure {
+    /// Returns `None` if the departure has to wait.
+    fn advance(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        is_stopping: bool,
+    ) -> Result<Option<Clearance>, Error> {
+        // A bot that cannot leave, such as a sole or a former member, waits for nobody.
+        if self.params.wait_only {
+            cx.require_membership()?;
+        } else {
+            cx.ledger()?;
+            cx.core.membership()?.check_exit()?;
+        }
+
+        let now = cx.core.now();
+        let confirmations = cx.core.replica().replicate(now, self.holding);
+        let has_waited = now.instant >= self.holding.at + BRIEF_WAIT || is_stopping;
+        let is_confirmed = confirmations.is_replicated;
+        if confirmations.missing.is_empty() || (has_waited && (is_confirmed || self.params.force)) {
+            return Ok(Some(match self.params.wait_only {
+                true => Clearance::Stay,
+                false => Clearance::Submit { is_confirmed },
+            }));
+        }
+        if is_stopping {
+            return Err(Error::stopped().context("this bot has not left"));
+        }
+
+        self.check_progress(cx)?;
+        Ok(None)
+    }
+
+    /// Fails if the transfer has not advanced for too long. Otherwise tells the owner of it.
+    fn check_progress(&mut self, cx: &mut RequestContext<'_>) -> Result<(), Error> {
+        let now = cx.core.now();
+        let replica = cx.core.replica();
+        if self.bytes != replica.synced_bytes() {
+            self.bytes = replica.synced_bytes();
+            self.progress_at = now.instant;
+        }
+
+        let obstacle = if !replica.has_neighbours() {
+            Some("it has no link with another member")
+        } else if replica.withholds_entries(now) {
+            Some("some of its entries are dated ahead of the other members' clocks")
+        } else {
+            None
+        };
+
+        let timeout = obstacle.map_or(STALL_TIMEOUT, |_| OBSTACLE_TIMEOUT);
+        self.deadline = (self.progress_at + timeout).min(self.holding.at + MAX_WAIT);
+        if now.instant >= self.deadline {
+            let cause = obstacle.unwrap_or("no member has confirmed its data in time");
+            let message = format!("this bot has not left, because {cause}");
+            return Err(Error::new(ErrorKind::Unavailable, message).with_hint(
+                "try again once its status shows a link and no problem; to leave regardless, and \
+                 abandon the data that no member has, add the option `force`",
+            ));
+        }
+
+        if now.instant >= self.notice_at {
+            self.notice_at = now.instant + NOTICE_INTERVAL;
+            let kilobytes = (self.bytes - self.bytes_at_start) / 1_000;
+            let transferred = format!("it has transferred {kilobytes} kB");
+            cx.announce_warning(api::Warning {
+                kind: WarningKind::Departure,
+                member: None,
+                message: format!(
+                    "This bot waits with its departure until a member has all its data. So far, {}.",
+                    obstacle.unwrap_or(&transferred)
+                ),
+            });
+        }
+        Ok(())
+    }
+}

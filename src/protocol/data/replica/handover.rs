@@ -1,0 +1,109 @@
+//! Finds out which neighbours have the entries that this bot held at some moment (M-49.6).
+//!
+//! Suppose that Ann wants to leave at 12:00:00, and goes on writing five times a second. A session
+//! with Bob converges only if neither writes during its last round trip, so it may never do. At
+//! 12:00:04 she therefore asks for his root as of 12:00:01. If that equals hers at the same date,
+//! he has all that she had at 12:00:00.
+
+use alloc::vec::Vec;
+
+use super::Replica;
+use super::message::DataMessage;
+use super::session::SyncSession;
+use crate::identity::BotId;
+use crate::protocol::data::EntryVersion;
+use crate::protocol::data::sync::{self, RequestKind};
+use crate::time::{Instant, Now};
+
+/// Stands for the entries that the replica held at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holding {
+    pub(crate) at: Instant,
+    /// The latest date among the entries.
+    newest: EntryVersion,
+}
+
+/// Who has confirmed a [`Holding`].
+#[derive(Debug)]
+pub(crate) struct Confirmations {
+    /// `true` if a neighbour has the entries, or if there are none.
+    pub(crate) is_replicated: bool,
+    /// The neighbours that may lack some. If none can confirm them, these are all other members.
+    pub(crate) missing: Vec<BotId>,
+}
+
+impl Replica {
+    pub(crate) fn holding(&self, now: Instant) -> Holding {
+        Holding {
+            at: now,
+            newest: self.store.newest(),
+        }
+    }
+
+    /// Returns who has confirmed `holding`, and schedules the sessions and the root query that the
+    /// other neighbours need for that.
+    pub(crate) fn replicate(&mut self, now: Now, holding: Holding) -> Confirmations {
+        if self.store.is_empty() {
+            return Confirmations {
+                is_replicated: true,
+                missing: Vec::new(),
+            };
+        }
+
+        // A session converges without the entries that the neighbour would refuse.
+        if self.withholds_entries(now) || !self.has_neighbours() {
+            let members = self.policy().members.iter().copied();
+            return Confirmations {
+                is_replicated: false,
+                missing: members.filter(|member| *member != self.local_id).collect(),
+            };
+        }
+
+        // An earlier root proves nothing, because its sender may have crashed before storing it.
+        let root_at = |as_of| self.store.root_at(as_of);
+        let matching = self.round.matching(holding.at, holding.newest, root_at);
+        let busy = self.session.as_ref().map(SyncSession::link);
+        let missing = self
+            .neighbours
+            .replicate(now.instant, holding.at, &matching, busy);
+
+        // Queries are rate-limited, so send none whose as-of date would be too early.
+        if !missing.is_empty() && self.watermark.as_of(now.wall) >= holding.newest {
+            self.round.repeat(now.instant);
+        }
+        Confirmations {
+            is_replicated: missing.len() < self.peers.len(),
+            missing,
+        }
+    }
+
+    /// Returns `true` if the other members would refuse some entries as future entries.
+    pub(crate) fn withholds_entries(&mut self, now: Now) -> bool {
+        let store = self.store.for_initiator(now.wall, self.clock_offset_secs);
+        store.withholds_entries()
+    }
+
+    pub(crate) fn has_neighbours(&self) -> bool {
+        !self.peers.is_empty()
+    }
+
+    /// Returns the bytes that this bot has sent or received to make its replica equal to a
+    /// neighbour's. Comparisons and promptly pushed entries do not count, because they never end.
+    pub(crate) const fn synced_bytes(&self) -> u64 {
+        self.synced_bytes
+    }
+}
+
+/// Returns the length of the entries of a sync session, or of the blobs, in `message`.
+pub(super) fn synced_len(message: &DataMessage) -> usize {
+    match message {
+        DataMessage::SyncRequest(request)
+            if sync::request_kind(request) == Ok(RequestKind::Upload) =>
+        {
+            request.len()
+        }
+        DataMessage::SyncResponse(response) => sync::entries_len(response),
+        DataMessage::Blobs(fragments) => fragments.iter().map(|it| it.bytes.len()).sum(),
+        _ => 0,
+    }
+}

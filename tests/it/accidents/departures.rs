@@ -1,0 +1,177 @@
+//! A bot leaves only once the community has its data.
+
+use interbot::api::{ErrorKind, Event, WarningKind};
+
+use super::slow_lines::{count_values, put_large_values, slow_community};
+use super::*;
+
+async fn is_member(observer: &Bot, bot: &Bot) -> bool {
+    observer.member(bot.id()).await.is_ok()
+}
+
+/// Lets `bot` add to a counter at this `interval`, for as long as it can.
+fn keep_writing(sim: &Sim, bot: &Bot, interval: Duration) {
+    let writer = bot.clone();
+    sim.spawn(bot, async move {
+        while writer.counter("karma").add("tea", 1).await.is_ok() {
+            writer.sleep(interval).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn departure_waits_and_says_so_while_the_transfer_advances() {
+    // Values of up to 16 kB are pushed whole, and longer ones are requested.
+    for (count, length) in [(60, 20_000), (120, 10_000), (3_000, 100)] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = slow_community(&sim, 8_000).await;
+            sim.stop(&cleo).await;
+            let values = (0..count).map(|key| (key.to_string(), format!("{key:0length$}")));
+            let _ = ann.map("facts").put_many(values).await.unwrap();
+
+            let start = sim.now();
+            let mut events = ann.events();
+            assert_eq!(ann.leave().await.unwrap().pending, None);
+            assert!(sim.now().since(start) > MINUTE);
+            assert_eq!(count_values(&bob).await, count);
+
+            let mut notices = 0;
+            while let Some(Some(Ok(event))) = sim.timeout(SECOND, events.next()).await {
+                let Event::Warning(warning) = event else {
+                    continue;
+                };
+                notices += u32::from(warning.kind == WarningKind::Departure);
+            }
+            assert!(notices >= 2, "{notices}");
+        });
+    }
+}
+
+#[test]
+fn departure_without_a_confirmation_fails_unless_it_is_forced() {
+    for obstacle in ["no link", "clocks", "in time"] {
+        Sim::run(1, async |sim| {
+            let ann = sim.create("ann").await;
+            let bob = admit(&sim, "bob", &ann).await;
+            let offset = if obstacle == "clocks" { ahead(HOUR) } else { 0 };
+            let bob = restart(&sim, &bob, offset).await;
+            sim.sleep(MINUTE).await;
+            match obstacle {
+                "no link" => sim.stop(&ann).await,
+                "in time" => sim.fill_disk(&ann, HOUR),
+                _ => {}
+            }
+            // A bot whose disk is full accepts 16 MiB.
+            put_large_values(&bob, if obstacle == "in time" { 900 } else { 1 }).await;
+            keep_writing(&sim, &bob, SECOND);
+
+            let start = sim.now();
+            let error = bob.leave().await.unwrap_err();
+            assert_eq!(error.kind, ErrorKind::Unavailable);
+            assert!(error.message.contains(obstacle), "{error}");
+            assert!(sim.now().since(start) < 2 * MINUTE);
+            assert_eq!(bob.health().await.unwrap().pending_submissions, 0);
+
+            let receipt = bob.request(api::Leave::new().with_force(true)).await;
+            assert!(receipt.unwrap().message.contains("left behind"));
+        });
+    }
+}
+
+#[test]
+fn last_holder_of_a_former_members_data_does_not_leave_with_it() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, "bob", &ann).await;
+        let cleo = admit(&sim, "cleo", &ann).await;
+        sim.settle().await;
+        sim.stop(&ann).await;
+        put(&bob, "tea", "hot").await;
+        bob.leave().await.unwrap();
+        sim.stop(&bob).await;
+        assert_eq!(cleo.leave().await.unwrap_err().kind, ErrorKind::Unavailable);
+
+        let ann = sim.restart(&ann).await;
+        sim.settle().await;
+        cleo.leave().await.unwrap();
+        assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
+    });
+}
+
+#[test]
+fn root_of_a_neighbour_that_has_crashed_unnoticed_is_no_confirmation() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        put(&bob, "tea", "hot").await;
+        sim.sleep(2 * MINUTE).await;
+        sim.partition([&ann], []);
+        sim.crash(&ann);
+        assert_eq!(bob.leave().await.unwrap_err().kind, ErrorKind::Unavailable);
+    });
+}
+
+#[test]
+fn bot_leaves_although_all_members_keep_writing() {
+    for latency in [20, 300].map(Duration::from_millis) {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+            sim.with_network(|net| net.set_latency(latency));
+            for bot in [&ann, &bob, &cleo] {
+                keep_writing(&sim, bot, Duration::from_millis(30));
+            }
+            sim.sleep(20 * SECOND).await;
+
+            let start = sim.now();
+            ann.leave().await.unwrap();
+            assert!(sim.now().since(start) < 20 * SECOND);
+            assert!(!is_member(&ann, &ann).await);
+        });
+    }
+}
+
+#[test]
+fn stop_submits_no_unconfirmed_departure() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = slow_community(&sim, 40_000).await;
+        put_large_values(&ann, 40).await;
+        let left = ann.leave();
+        sim.sleep(SECOND).await;
+        sim.stop(&ann).await;
+        assert_eq!(left.await.unwrap_err().kind, ErrorKind::Stopped);
+
+        sim.restart(&ann).await;
+        sim.sleep(5 * MINUTE).await;
+        assert!(is_member(&bob, &ann).await);
+    });
+}
+
+#[test]
+fn sole_and_former_members_wait_for_nobody() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, "bob", &ann).await;
+        put(&bob, "tea", "hot").await;
+        bob.leave().await.unwrap();
+        sim.sleep(MINUTE).await;
+
+        let start = sim.now();
+        assert_eq!(ann.leave().await.unwrap_err().kind, ErrorKind::InvalidState);
+        assert_eq!(bob.leave().await.unwrap_err().kind, ErrorKind::NotAMember);
+        assert!(sim.now().since(start) < SECOND);
+    });
+}
+
+#[test]
+fn departure_just_after_a_start_waits_for_the_first_link() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = slow_community(&sim, 40_000).await;
+        sim.partition([&ann], []);
+        put_large_values(&ann, 2).await;
+        sim.crash(&ann);
+        sim.heal();
+
+        let receipt = sim.restart(&ann).await.leave().await.unwrap();
+        assert_eq!(receipt.message, "This bot leaves the community.");
+        assert_eq!(count_values(&bob).await, 2);
+    });
+}
