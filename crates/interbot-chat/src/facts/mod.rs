@@ -157,9 +157,9 @@ impl Fact {
 /// The community's factoids. For each key, the last writer wins.
 ///
 /// These methods respect locks, but apply no rate limits and check no roles: [`Chat`](crate::Chat)
-/// does that for chat users, and hides from visitors what its own author has forgotten. A lock protects against chat users, not against members of the
-/// community. Each method fails if the bot has stopped, and each write if the bot is not a member
-/// or its quota is used up.
+/// does that for chat users, and hides from visitors what its own author has forgotten. A lock
+/// protects against chat users, not against members of the community. Each method fails if the bot
+/// has stopped, and each write if the bot is not a member or its quota is used up.
 #[derive(Clone, Debug)]
 pub struct Facts {
     bot: Bot,
@@ -199,9 +199,13 @@ impl Facts {
         }
     }
 
-    /// Returns `true` if the user must neither read nor restore the version at `index` of `history`.
-    pub(crate) fn hides(&self, history: &[FactVersion], index: usize) -> bool {
-        self.is_for_visitor && retracted::is_retracted(history, index)
+    /// Returns the indices of the versions that the user must neither read nor restore.
+    pub(crate) async fn hidden(&self, history: &[FactVersion]) -> Result<Vec<usize>, Error> {
+        if !self.is_for_visitor {
+            return Ok(Vec::new());
+        }
+        let now = self.bot.now().await?.wall;
+        Ok(retracted::retracted(history, self.bot.id(), now))
     }
 
     /// Returns the factoid of `key` without following an alias, or `None` if there is none.
@@ -367,20 +371,25 @@ impl Facts {
         }
 
         let text = current.and_then(Fact::unless_forgotten).map(|it| it.text);
-        let differs = |it: &FactVersion| it.fact.as_ref().map(|fact| &fact.text) != text.as_ref();
-        let index = version.or_else(|| history.iter().position(differs));
-        let Some(index) = index.filter(|index| *index < history.len()) else {
+        let mut targets = history
+            .iter()
+            .enumerate()
+            .filter(|(index, it)| match version {
+                Some(version) => *index == version,
+                None => it.fact.as_ref().map(|fact| &fact.text) != text.as_ref(),
+            });
+        if targets.clone().next().is_none() {
             let message = format!("this bot has no such earlier version of `{key}`");
             return Err(Error::new(ErrorKind::NotFound, message));
-        };
-
-        if self.hides(&history, index) {
-            let message =
-                "its author has forgotten that text, so only a trusted user can restore it";
-            let hint = "`history KEY` lists the other versions";
-            return Err(Error::new(ErrorKind::PermissionDenied, message).with_hint(hint));
         }
-        Ok(history[index].fact.clone())
+
+        // A vandal who forgets their own text must not get in the way of an undo.
+        let hidden = self.hidden(&history).await?;
+        let Some((_, target)) = targets.find(|(index, _)| !hidden.contains(index)) else {
+            let message = "only a trusted user can restore a text that its author has taken back";
+            return Err(Error::new(ErrorKind::PermissionDenied, message));
+        };
+        Ok(target.fact.clone())
     }
 
     /// Returns at most `limit` factoids whose key or text contains `query` in any case, matches in

@@ -253,6 +253,7 @@ fn max_items(message: &Message) -> usize {
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
     let facts = chat.facts(message);
     let versions = facts.history(key).await?;
+    let hidden = facts.hidden(&versions).await?;
     let now = chat.bot().now().await?.wall;
     if versions.is_empty() {
         return Err(facts::unknown(key));
@@ -260,7 +261,7 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
 
     let lines = versions.iter().zip(1..).map(|(version, number)| {
         let content = match &version.fact {
-            Some(_) if facts.hides(&versions, number - 1) => "hidden".into(),
+            Some(_) if hidden.contains(&(number - 1)) => "hidden".into(),
             Some(fact) => format!(
                 "\"{}\"{}",
                 text::excerpt(&fact.text, QUOTE_LEN),

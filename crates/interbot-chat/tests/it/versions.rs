@@ -445,7 +445,7 @@ fn text_that_its_author_has_forgotten_is_only_for_trusted_users() {
         for days in [0, 31] {
             sim.fast_forward(Duration::from_hours(24 * days)).await;
             for bot in [&ann, &bob] {
-                for command in ["history wiki", "undo wiki", "undo wiki #2", "undo wiki #3"] {
+                for command in ["history wiki", "undo wiki #2", "undo wiki #3"] {
                     let reply = bot.ask("eve", command).await;
                     assert!(!reply.contains("hunter2"), "{command}: {reply}");
                 }
@@ -463,6 +463,41 @@ fn text_that_its_author_has_forgotten_is_only_for_trusted_users() {
         bob.ask("eve", "forget wiki").await;
         bob.ask("joe", "undo wiki").await;
         assert_eq!(text(&bob, "wiki").await, "hunter2");
+    });
+}
+
+#[test]
+fn bot_that_has_missed_a_forget_hides_the_text_too() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = community(&sim, ["ann", "bob"]).await;
+        ann.ask("dan", "learn wiki = hunter2").await;
+        ann.ask("dan", "learn tea = hot").await;
+        sim.partition([&bob.bot], []);
+        for command in ["forget wiki", "learn wiki = public", "learn tea = cold"] {
+            ann.ask("dan", command).await;
+        }
+        sim.heal_and_settle().await;
+
+        for bot in [&ann, &bob] {
+            assert_eq!(text(bot, "wiki").await, "public");
+            for command in ["history wiki", "undo wiki #3"] {
+                let reply = bot.ask("eve", command).await;
+                assert!(!reply.contains("hunter2"), "{command}: {reply}");
+            }
+        }
+        assert_contains(bob.ask("eve", "undo wiki").await, "only a trusted user");
+        assert_contains(ann.ask("dan", "undo tea").await, "hot");
+    });
+}
+
+#[test]
+fn undo_skips_a_text_that_a_vandal_has_forgotten() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        vandalise(&bot, "tea").await;
+        bot.ask("eve", "forget tea").await;
+        bot.ask("joe", "undo tea").await;
+        assert_eq!(text(&bot, "tea").await, "good");
     });
 }
 
