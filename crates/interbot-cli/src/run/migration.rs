@@ -230,6 +230,8 @@ impl Applications {
     ///
     /// Returns `true` if its owner has cancelled the move by stopping it.
     pub(super) async fn finish(&self, migration: Migration, log: &Log) -> bool {
+        let report = "The bot is admitted, and moves once its old community has its data.";
+        let _ = replace_file(&self.migrator.data_dir, REPORT_FILE, report);
         let result = migration.finish().await;
         match &result {
             // The outcome follows after the restart.
