@@ -7,7 +7,8 @@ use core::time::Duration;
 
 use super::{Reply, RequestContext};
 use crate::api::{self, Error, ErrorKind, RequestId, WarningKind};
-use crate::protocol::data::replica::Holding;
+use crate::identity::BotId;
+use crate::protocol::data::replica::{Confirmations, Holding};
 use crate::time::Instant;
 
 /// How long a departure waits for all neighbours. After that, one suffices.
@@ -105,25 +106,38 @@ impl Departure {
         }
 
         let now = cx.core.now();
-        let confirmations = cx.core.replica().replicate(now, self.holding);
+        let Confirmations { confirmed, missing } = cx.core.replica().replicate(now, self.holding);
+        let has_nothing_to_confirm = confirmed.is_empty() && missing.is_empty();
+
+        // Without a quorum an exit stays pending, and its bot would then take the data along too.
+        let membership = cx.core.machines().membership.as_ref();
+        let stays = |id: &BotId| !membership.is_some_and(|it| it.is_leaving(*id));
+        let is_confirmed = has_nothing_to_confirm || confirmed.iter().any(stays);
+
         let has_waited = now.instant >= self.holding.at + BRIEF_WAIT || is_stopping;
-        let is_confirmed = confirmations.is_replicated;
-        if confirmations.missing.is_empty() || (has_waited && (is_confirmed || self.params.force)) {
+        if is_confirmed && (has_waited || missing.is_empty()) {
             return Ok(Some(match self.params.wait_only {
                 true => Clearance::Stay,
                 false => Clearance::Submit { is_confirmed },
             }));
         }
+        if has_waited && self.params.force && !self.params.wait_only {
+            return Ok(Some(Clearance::Submit { is_confirmed }));
+        }
         if is_stopping {
             return Err(Error::stopped().context("this bot has not left"));
         }
 
-        self.check_progress(cx)?;
+        self.check_progress(cx, !is_confirmed && missing.is_empty())?;
         Ok(None)
     }
 
     /// Fails if the transfer has not advanced for too long. Otherwise tells the owner of it.
-    fn check_progress(&mut self, cx: &mut RequestContext<'_>) -> Result<(), Error> {
+    fn check_progress(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        are_all_leaving: bool,
+    ) -> Result<(), Error> {
         let now = cx.core.now();
         let replica = cx.core.replica();
         if self.bytes != replica.synced_bytes() {
@@ -136,7 +150,7 @@ impl Departure {
         } else if replica.withholds_entries(now) {
             Some("some of its entries are dated ahead of the other members' clocks")
         } else {
-            None
+            are_all_leaving.then_some("it is linked only with members that are leaving too")
         };
 
         let timeout = obstacle.map_or(STALL_TIMEOUT, |_| OBSTACLE_TIMEOUT);
@@ -146,7 +160,7 @@ impl Departure {
             let message = format!("this bot has not left, because {cause}");
             return Err(Error::new(ErrorKind::Unavailable, message).with_hint(
                 "try again once its status shows a link and no problem; to leave regardless, and \
-                 abandon the data that no member has, add the option `force`",
+                 abandon any data that no member has, add the option `force`",
             ));
         }
 
@@ -154,14 +168,15 @@ impl Departure {
             self.notice_at = now.instant + NOTICE_INTERVAL;
             let kilobytes = (self.bytes - self.bytes_at_start) / 1_000;
             let transferred = format!("it has transferred {kilobytes} kB");
-            cx.announce_warning(api::Warning {
+            // Unlike other warnings, this one is not kept for a later subscriber.
+            cx.announce(api::Event::Warning(api::Warning {
                 kind: WarningKind::Departure,
                 member: None,
                 message: format!(
                     "This bot waits with its departure until a member has all its data. So far, {}.",
                     obstacle.unwrap_or(&transferred)
                 ),
-            });
+            }));
         }
         Ok(())
     }

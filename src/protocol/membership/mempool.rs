@@ -12,7 +12,7 @@ use super::governance::Execution;
 use super::message::GossipItem;
 use super::state::MembershipState;
 use super::transaction::{
-    Attestation, Operation, ProposalId, QuorumSignatures, SignedOperation, Transaction,
+    Attestation, Departure, Operation, ProposalId, QuorumSignatures, SignedOperation, Transaction,
 };
 use crate::identity::BotId;
 use crate::wire::Codec;
@@ -80,6 +80,20 @@ impl Mempool {
                 .insert(slot, (self.arrivals, signed.clone()));
         }
         has_room
+    }
+
+    /// Returns `true` if an exit of `member` waits for a block.
+    pub(super) fn has_exit_of(&self, member: BotId) -> bool {
+        let held = self.operations.get(&(OperationSlot::Leave, member));
+        held.is_some_and(|(_, held)| {
+            matches!(
+                held.operation,
+                Operation::Leave {
+                    departure: Departure::Exit,
+                    ..
+                }
+            )
+        })
     }
 
     pub(super) fn has_attestation(&self, signer: &BotId, proposal: &ProposalId) -> bool {

@@ -88,6 +88,9 @@ fn last_holder_of_a_former_members_data_does_not_leave_with_it() {
         sim.stop(&ann).await;
         put(&bob, "tea", "hot").await;
         bob.leave().await.unwrap();
+        sim.sleep(10 * SECOND).await;
+        let error = cleo.leave().await.unwrap_err();
+        assert!(error.message.contains("leaving too"), "{error}");
         sim.stop(&bob).await;
         assert_eq!(cleo.leave().await.unwrap_err().kind, ErrorKind::Unavailable);
 
@@ -141,6 +144,19 @@ fn stop_submits_no_unconfirmed_departure() {
 
         sim.restart(&ann).await;
         sim.sleep(5 * MINUTE).await;
+        assert!(is_member(&bob, &ann).await);
+    });
+}
+
+#[test]
+fn bot_can_wait_for_the_confirmation_without_leaving() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = slow_community(&sim, 40_000).await;
+        put_large_values(&ann, 40).await;
+        let wait = api::Leave::new().with_wait_only(true).with_force(true);
+        ann.request(wait).await.unwrap();
+        assert!(count_values(&bob).await == 40 || count_values(&sim.bot("cleo")).await == 40);
+        sim.sleep(MINUTE).await;
         assert!(is_member(&bob, &ann).await);
     });
 }

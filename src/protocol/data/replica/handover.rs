@@ -24,10 +24,10 @@ pub(crate) struct Holding {
 }
 
 /// Who has confirmed a [`Holding`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// `true` if a neighbour has the entries, or if there are none.
-    pub(crate) is_replicated: bool,
+    /// The neighbours that have the entries, unless there are no entries.
+    pub(crate) confirmed: Vec<BotId>,
     /// The neighbours that may lack some. If none can confirm them, these are all other members.
     pub(crate) missing: Vec<BotId>,
 }
@@ -44,17 +44,14 @@ impl Replica {
     /// other neighbours need for that.
     pub(crate) fn replicate(&mut self, now: Now, holding: Holding) -> Confirmations {
         if self.store.is_empty() {
-            return Confirmations {
-                is_replicated: true,
-                missing: Vec::new(),
-            };
+            return Confirmations::default();
         }
 
         // A session converges without the entries that the neighbour would refuse.
         if self.withholds_entries(now) || !self.has_neighbours() {
             let members = self.policy().members.iter().copied();
             return Confirmations {
-                is_replicated: false,
+                confirmed: Vec::new(),
                 missing: members.filter(|member| *member != self.local_id).collect(),
             };
         }
@@ -71,10 +68,9 @@ impl Replica {
         if !missing.is_empty() && self.watermark.as_of(now.wall) >= holding.newest {
             self.round.repeat(now.instant);
         }
-        Confirmations {
-            is_replicated: missing.len() < self.peers.len(),
-            missing,
-        }
+        let neighbours = self.neighbours.replicas().map(|(_, id)| id);
+        let confirmed = neighbours.filter(|id| !missing.contains(id)).collect();
+        Confirmations { confirmed, missing }
     }
 
     /// Returns `true` if the other members would refuse some entries as future entries.
