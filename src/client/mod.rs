@@ -89,7 +89,7 @@ pub use driver::{Driver, Task};
 pub use futures_core::Stream;
 pub use member_ref::MemberRef;
 pub use messaging::{SendBuilder, Topic};
-pub use request::Pending;
+pub use request::{Pending, Requester};
 pub use subscription::Subscription;
 
 use crate::api::{self, Error, ErrorKind, Method};

@@ -14,6 +14,18 @@ use super::driver::{DriverMessage, Submission};
 use super::subscription::{Decoder, EventQueue, Subscription};
 use crate::api::{Error, ErrorKind, Method, Request, RequestId, Response};
 
+/// A bot in this process, or one behind its control socket.
+pub trait Requester {
+    /// Sends a request, and waits for its result.
+    fn request<M: Method>(&self, params: M) -> impl Future<Output = Result<M::Output, Error>>;
+}
+
+impl Requester for Bot {
+    fn request<M: Method>(&self, params: M) -> impl Future<Output = Result<M::Output, Error>> {
+        Self::request(self, params)
+    }
+}
+
 /// Extracts a future's output from a successful response.
 type Extractor<T> = fn(Response) -> Result<T, Error>;
 

@@ -9,25 +9,13 @@ use interbot::api::{
     self, BatchEntry, CounterEntry, Entry, Error, ErrorKind, Json, MergeKind, Method, Page,
     WriteMode,
 };
-use interbot::client::Bot;
+pub use interbot::client::Requester;
 
 use crate::control::Client;
 
 /// Maximum number of entries in one request. Even with the largest values, the request stays below
 /// the control socket's limit of 8 MiB.
 const BATCH_LEN: usize = 100;
-
-/// A bot in this process, or one behind its control socket.
-pub trait Requester {
-    /// Sends a request, and waits for its result.
-    fn request<M: Method>(&self, params: M) -> impl Future<Output = Result<M::Output, Error>>;
-}
-
-impl Requester for Bot {
-    fn request<M: Method>(&self, params: M) -> impl Future<Output = Result<M::Output, Error>> {
-        Self::request(self, params)
-    }
-}
 
 impl Requester for Client {
     fn request<M: Method>(&self, params: M) -> impl Future<Output = Result<M::Output, Error>> {
