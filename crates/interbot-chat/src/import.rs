@@ -1,7 +1,8 @@
 //! Reads factoids, karma and bans from files.
 //!
 //! [`entry`] converts a row of an export or a list. [`infobot`] reads the factoids of other bots,
-//! which [`Facts::import`](crate::Facts::import) stores.
+//! which [`Facts::import`](crate::Facts::import) stores. [`catch_up`] and [`dating`] keep an import
+//! from doubling or replacing the data of a member that is off.
 //!
 //! ```
 //! let factpack = interbot_chat::import::infobot(b"tea => <reply>Boil the water first.\n");
@@ -14,6 +15,7 @@ use interbot::api::{Error, Json, MergeKind};
 use crate::facts::{Fact, Key, KeyScope};
 use crate::{bans, facts, karma};
 
+pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
 pub use crate::rejection::Rejection;
 
 /// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use interbot::api::{BatchEntry, Error, Json, MergeKind};
+use interbot::api::{BatchEntry, Error, ErrorKind, Json, MergeKind};
 use interbot::client::{Bot, Counter};
 
+use crate::catch_up::{DEFAULT_TIMEOUT, Requirement, catch_up};
 use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
 use crate::rejection::Rejection;
 
@@ -60,13 +61,36 @@ impl Karma {
     }
 
     /// Stores the scores of the names that have never had one, so a second import changes nothing.
-    /// The scores of names that differ only in case are added up. If two bots import the same name
-    /// before they have synchronised, both scores count.
+    /// The scores of names that differ only in case are added up.
+    ///
+    /// A score that only another member has would be doubled. So this first waits up to 30 s until
+    /// all members that can write have confirmed this bot's data. If two bots import the same name
+    /// at the same moment, both scores still count.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::Unavailable`], and names the members, if some have not confirmed.
+    /// Also fails if this bot cannot write at all. Problems with single names are reported.
+    pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
+        let requirement = Requirement::of(MergeKind::Counter);
+        let result = catch_up(&self.bot, requirement, DEFAULT_TIMEOUT, |_| {}).await;
+        result.map_err(|error| match error.kind {
+            ErrorKind::Unavailable => error.with_hint(
+                "nothing was written; try again when those members are online, or use `no_wait` \
+                 (in Rust, `import_no_wait`) if none has these scores",
+            ),
+            _ => error,
+        })?;
+        self.import_no_wait(scores).await
+    }
+
+    /// Like [`import`](Self::import), but does not wait for other members. A score that one of them
+    /// has, and that this bot lacks, is added to the imported one.
     ///
     /// # Errors
     ///
     /// Returns an error if this bot cannot write at all. Problems with single names are reported.
-    pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
+    pub async fn import_no_wait(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
         let mut report = ImportReport::default();
         let mut totals = BTreeMap::<_, i64>::new();
         for (name, score) in scores {

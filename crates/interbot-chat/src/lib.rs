@@ -13,6 +13,7 @@ macro_rules! json_types {
 
 mod bans;
 mod case;
+mod catch_up;
 mod commands;
 mod config;
 mod facts;

@@ -1,5 +1,6 @@
 //! Factoids, karma and imports.
 
+use interbot::api::{ErrorKind, InvitedRole};
 use interbot::sim::Sim;
 use interbot_chat::{Fact, Facts, ImportOptions, Karma, Message, Role, import};
 
@@ -582,6 +583,34 @@ fn karma_import_merges_spellings_and_keeps_existing_scores() {
         );
         assert_eq!(karma.in_channel(None).top(9).await.unwrap(), []);
     });
+}
+
+#[test]
+fn karma_import_waits_for_the_members_that_can_write() {
+    for role in [InvitedRole::Learner, InvitedRole::Reader] {
+        Sim::run(1, async |sim| {
+            let teabot = sim.create("teabot").await;
+            let invitation = teabot.invite_as(role).await.unwrap();
+            let mugbot = sim.join("mugbot", &invitation).await;
+            let karma = Karma::new(&teabot);
+            let score = |name: &str| vec![(name.to_owned(), 100)];
+
+            // In an idle community, the last confirmation has lapsed.
+            sim.sleep(seconds(60)).await;
+            assert_eq!(karma.import(score("tea")).await.unwrap().written, 1);
+
+            sim.crash(&mugbot);
+            sim.sleep(seconds(1)).await;
+            let mut result = karma.import(score("rust")).await;
+            if role == InvitedRole::Learner {
+                let error = result.unwrap_err();
+                assert_eq!(error.kind, ErrorKind::Unavailable);
+                assert_contains(error.message, "mugbot");
+                result = karma.import_no_wait(score("rust")).await;
+            }
+            assert_eq!(result.unwrap().written, 1);
+        });
+    }
 }
 
 #[test]

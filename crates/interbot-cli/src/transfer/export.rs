@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use interbot::UnixMillis;
 use interbot::api::{self, Json};
+use interbot_chat::import::{Requirement, obstacle};
 use interbot_host::transfer;
 
-use super::catch_up::{Requirement, obstacle};
 use super::format::Format;
 use super::row::Row;
 use crate::error::Result;
@@ -57,7 +57,7 @@ impl ExportArgs {
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
         let output = session.output;
         let file = &self.file;
-        if let Some(obstacle) = obstacle(session, Requirement::Synchronised).await? {
+        if let Some(obstacle) = obstacle(&session.client, Requirement::Synchronised).await? {
             output.warning(&format!("the export may be outdated, because {obstacle}"));
         }
 

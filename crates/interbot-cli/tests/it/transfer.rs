@@ -457,7 +457,7 @@ fn import_says_that_it_waits_for_a_member_that_has_fallen_silent() {
 }
 
 #[test]
-fn counters_are_not_imported_while_any_member_is_absent() {
+fn counters_are_not_imported_while_a_writer_is_absent() {
     let ann = TestBot::create("ann");
     let _bob = ann.admit("bob", "learner");
     // A member that is admitted and never runs.
@@ -472,6 +472,20 @@ fn counters_are_not_imported_while_any_member_is_absent() {
         "cleo",
     );
     assert_eq!(ann.json("get karma rust --kind counter"), 0);
+
+    let params = json!({ "scores": [{ "name": "rust", "score": 5 }], "no_wait": true });
+    let report = ann.json(&format!("rpc chat.import_karma {params}"));
+    assert_eq!(report["written"], 1);
+}
+
+#[test]
+fn absent_reader_does_not_hold_up_an_import_of_counters() {
+    let ann = TestBot::create("ann");
+    ann.admit("bob", "reader").stop();
+    ann.write("scores.json", r#"{"rust": 5}"#);
+    wait_until(|| ann.json("status")["links"] == 0);
+    ann.run("import karma scores.json --kind counter --timeout 2s");
+    assert_eq!(ann.json("get karma rust"), 5);
 }
 
 #[test]

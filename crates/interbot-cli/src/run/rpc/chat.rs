@@ -250,7 +250,10 @@ fn register_karma(methods: &mut Methods) {
         |session, params: ChatImportKarma| async move {
             let karma = karma_of(&session, params.channel);
             let scores = params.scores.into_iter().map(|it| (it.name, it.score));
-            karma.import(scores.collect()).await
+            match params.no_wait {
+                true => karma.import_no_wait(scores.collect()).await,
+                false => karma.import(scores.collect()).await,
+            }
         },
     );
     methods.add("chat.karma", |session, params: ChatKarma| async move {
@@ -704,9 +707,16 @@ parameters! {
     }
 
     /// Stores the karma scores of the names that have never had one.
+    ///
+    /// A score that only another member has would be doubled. So this first waits up to 30 s until
+    /// all members that can write have confirmed this bot's data. Otherwise it fails with
+    /// `unavailable`, names them, and writes nothing.
     ChatImportKarma in channel {
         /// The scores. Those of names that differ only in case are added up.
         scores: Vec<ChatScore>,
+        /// If `true`, the scores are stored without waiting for other members.
+        #[serde(default)]
+        no_wait: bool,
     }
 
     /// A karma score to import.

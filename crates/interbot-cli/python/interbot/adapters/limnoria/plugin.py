@@ -173,7 +173,7 @@ class Interbot(callbacks.Plugin):
         """<command> [<arguments>]
 
         Runs a command of the community of bots. `interbot help` lists them. In addition, `interbot
-        import CHANNEL...` copies the data of Factoids and Karma into the community.
+        import [--no-wait] CHANNEL...` copies the data of Factoids and Karma into the community.
         """
         if text := msg.tags.pop(COMMAND, None):
             self._handle_command_word(irc, self._sessions[irc.getRealIrc()], msg, text)
@@ -192,6 +192,7 @@ class Interbot(callbacks.Plugin):
             return not refusal
 
         words = text.split()[1:]
+        channels = [word for word in words[1:] if word != "--no-wait"]
         if not session.is_open:
             if is_owner(self, msg.prefix):
                 irc.reply(f"Interbot is not running: {self.program.problem}.", private=True)
@@ -199,10 +200,12 @@ class Interbot(callbacks.Plugin):
             session.handle_command(session.message(msg, command=text), is_permitted)
         elif not is_owner(self, msg.prefix):
             irc.error("`import` is only for this bot's owners.")
-        elif not words[1:] or not all(map(irc.isChannel, words[1:])):
-            irc.error("Usage: `interbot import CHANNEL...`. All members can then read that data.")
+        elif not channels or not all(map(irc.isChannel, channels)):
+            usage = "interbot import [--no-wait] CHANNEL..."
+            irc.error(f"Usage: `{usage}`. All members can then read that data.")
         else:
-            world.SupyThread(target=databases.copy, args=[self, irc, words[1:]]).start()
+            no_wait = "--no-wait" in words
+            world.SupyThread(target=databases.copy, args=[self, irc, channels, no_wait]).start()
 
     def _may_use(self, irc, msg):
         return (
