@@ -1,6 +1,7 @@
 //! Bot identities and community ids (section 2 of the [specification](crate::manual::protocol)).
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
@@ -83,7 +84,10 @@ pub enum IdError {
     WeakKey,
     /// The text is not an unencrypted Ed25519 key of the expected kind in PEM format. Keys of other
     /// algorithms, such as RSA, cannot be used.
-    #[error("expected an Ed25519 key in PEM format that starts with `-----BEGIN {label}-----`")]
+    #[error(
+        "expected an unencrypted Ed25519 key between the lines `-----BEGIN {label}-----` and \
+         `-----END {label}-----`"
+    )]
     InvalidPem {
         /// The required PEM label: `PUBLIC KEY` or `PRIVATE KEY`.
         label: &'static str,
@@ -112,17 +116,16 @@ impl BotId {
     }
 
     /// Parses an Ed25519 public key in PEM format (RFC 8410), as written by
-    /// `openssl pkey -pubout`.
+    /// `openssl pkey -pubout`. White space, a byte order mark and text around the key are ignored.
     ///
     /// # Errors
     ///
     /// Returns an error if the text is not such a key, or the key is not valid by
     /// [`from_bytes`](Self::from_bytes).
     pub fn from_pem(pem: &str) -> Result<Self, IdError> {
-        let key =
-            VerifyingKey::from_public_key_pem(pem.trim()).map_err(|_| IdError::InvalidPem {
-                label: "PUBLIC KEY",
-            })?;
+        let label = "PUBLIC KEY";
+        let key = VerifyingKey::from_public_key_pem(&strict_pem(pem, label))
+            .map_err(|_| IdError::InvalidPem { label })?;
         Self::from_bytes(key.to_bytes())
     }
 
@@ -160,6 +163,33 @@ impl BotId {
         let encoder = data.with_checksum::<Bech32m>(&ID_PREFIX);
         encoder.chars().take(12).collect()
     }
+}
+
+/// Returns the first block with `label` in the strict form of RFC 7468, which the parser requires.
+/// Like OpenSSL, this accepts lines of any length, blanks, and other text around the block.
+fn strict_pem(text: &str, label: &str) -> Zeroizing<String> {
+    const LINE_LEN: usize = 64;
+    let begin = format!("-----BEGIN {label}-----");
+    let end = format!("-----END {label}-----");
+
+    let is_blank = |it: char| it.is_whitespace() || it == '\u{feff}';
+    let lines = text.split(['\r', '\n']).map(|it| it.trim_matches(is_blank));
+    let block = lines.skip_while(|line| *line != begin).skip(1);
+    let base64 = block.take_while(|line| *line != end).flat_map(str::chars);
+
+    // A string that grows would leave copies of the secret behind.
+    let max_len = begin.len() + text.len() + text.len() / LINE_LEN + end.len() + 2;
+    let mut pem = Zeroizing::new(String::with_capacity(max_len));
+    pem.push_str(&begin);
+    for (index, character) in base64.filter(|it| !is_blank(*it)).enumerate() {
+        if index % LINE_LEN == 0 {
+            pem.push('\n');
+        }
+        pem.push(character);
+    }
+    pem.push('\n');
+    pem.push_str(&end);
+    pem
 }
 
 /// Encodes 32 bytes as Bech32m (rule L-7).
@@ -301,15 +331,16 @@ impl Identity {
     }
 
     /// Parses an unencrypted Ed25519 private key in PKCS #8 PEM format (RFC 8410), as written by
-    /// `openssl genpkey -algorithm ed25519`.
+    /// `openssl genpkey -algorithm ed25519`. White space, a byte order mark and text around the key
+    /// are ignored.
     ///
     /// # Errors
     ///
     /// Returns an error if the text is not such a key.
     pub fn from_pem(pem: &str) -> Result<Self, IdError> {
-        let key = SigningKey::from_pkcs8_pem(pem.trim()).map_err(|_| IdError::InvalidPem {
-            label: "PRIVATE KEY",
-        })?;
+        let label = "PRIVATE KEY";
+        let key = SigningKey::from_pkcs8_pem(&strict_pem(pem, label))
+            .map_err(|_| IdError::InvalidPem { label })?;
         Ok(Self::from_seed(key.to_bytes()))
     }
 
@@ -562,8 +593,22 @@ MCowBQYDK2VuAyEAjaBnDF2OFcLFiBU4pZ5DcgWRxZXlKS5FyAQJEEqFkVI=
             .expect("the key is valid")
             .id();
         assert_eq!(BotId::from_pem(PUBLIC_PEM), Ok(id));
-        let pasted = alloc::format!("\n {}\n", PUBLIC_PEM.replace('\n', "\r\n"));
-        assert_eq!(BotId::from_pem(&pasted), Ok(id));
+
+        let forms: [fn(&str) -> String; 7] = [
+            |pem| format!("\n {}\n", pem.replace('\n', "\r\n")),
+            |pem| pem.replace('\n', " \t\n  "),
+            |pem| pem.replace('\n', "\n\n"),
+            |pem| pem.replace("K2Vw", "K2\nVw"),
+            |pem| format!("\u{feff}{pem}"),
+            |pem| format!("Bob's key:\n{pem}Regards, Bob"),
+            |_| [PUBLIC_PEM, PRIVATE_PEM].concat(),
+        ];
+        for form in forms {
+            let public = form(PUBLIC_PEM);
+            assert_eq!(BotId::from_pem(&public), Ok(id), "{public}");
+            let identity = Identity::from_pem(&form(PRIVATE_PEM));
+            assert_eq!(identity.map(|it| it.id()), Ok(id), "{public}");
+        }
     }
 
     #[test]

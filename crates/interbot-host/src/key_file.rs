@@ -13,7 +13,7 @@ use crate::files::{self, Access};
 /// Reads a secret key from a file.
 ///
 /// The file is either one that [`write_key`] wrote, or an unencrypted Ed25519 key in PKCS #8 PEM
-/// format, as written by `openssl genpkey -algorithm ed25519`.
+/// format, as written by `openssl genpkey -algorithm ed25519`. It may have a byte order mark.
 ///
 /// # Errors
 ///
@@ -21,26 +21,31 @@ use crate::files::{self, Access};
 /// [`ErrorKind::StorageCorrupted`] if it holds no valid key.
 pub fn read_key(path: impl AsRef<Path>) -> Result<Identity, Error> {
     let path = path.as_ref();
-    let bytes = Zeroizing::new(fs::read(path).map_err(|error| files::error(path, &error))?);
-    let text = Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
+    let mut bytes = Zeroizing::new(fs::read(path).map_err(|error| files::error(path, &error))?);
+    // A key is ASCII. This drops a byte order mark, the zeros of UTF-16 and damaged bytes, without
+    // copying the secret.
+    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+    let text = str::from_utf8(&bytes).expect("ASCII is valid UTF-8");
 
-    let identity = if text.trim_start().starts_with("-----BEGIN") {
-        Identity::from_pem(&text)
-    } else {
-        // The file has the key twice, and any intact copy will do. If there is no copy at all,
-        // parsing the empty text yields the error.
-        let lines = text.lines().map(str::trim);
-        let copies = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let first_valid = copies.map(Identity::from_secret_text).reduce(Result::or);
-        first_valid.unwrap_or_else(|| Identity::from_secret_text(""))
-    };
+    // Our file has the key twice, and any intact copy will do. If there is no copy at all, parsing
+    // the empty text yields the error.
+    let lines = text.lines().map(str::trim);
+    let copies = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let first_valid = copies.map(Identity::from_secret_text).reduce(Result::or);
+    let mut identity = first_valid.unwrap_or_else(|| Identity::from_secret_text(""));
+
+    let mut hint = "keep this file, whose key may be intact, and restore another from a backup";
+    if identity.is_err() && text.contains("-----BEGIN") {
+        identity = Identity::from_pem(text);
+        hint = "keep this file, whose key may be intact; `openssl pkey -in FILE` decrypts a key, \
+                or says what is wrong with it";
+    } else if text.trim().is_empty() {
+        hint = "restore the key file from a backup, or join again with an empty data directory";
+    }
 
     identity.map_err(|error| {
-        Error::new(
-            ErrorKind::StorageCorrupted,
-            format!("{} holds no valid key: {error}", path.display()),
-        )
-        .with_hint("restore the key file from a backup, or join again with an empty data directory")
+        let message = format!("{} holds no valid key: {error}", path.display());
+        Error::new(ErrorKind::StorageCorrupted, message).with_hint(hint)
     })
 }
 
@@ -106,9 +111,33 @@ mod tests {
         let path = dir.path().join("key");
         fs::write(&path, pem).unwrap();
         write_key(&path, &Identity::from_seed([7; 32])).unwrap_err();
-        assert_eq!(
-            read_key(&path).unwrap().id().as_bytes()[..4],
-            [0x19, 0xbf, 0x44, 0x09]
-        );
+        let id = read_key(&path).unwrap().id();
+        assert_eq!(id.as_bytes()[..4], [0x19, 0xbf, 0x44, 0x09]);
+
+        let marked = format!("\u{feff}{pem}");
+        for saved in [
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.into_bytes(),
+            format!("Bag Attributes\n{}Text", pem.replace('\n', " \r\n")).into_bytes(),
+        ] {
+            fs::write(&path, saved).unwrap();
+            assert_eq!(read_key(&path).unwrap().id(), id);
+        }
+    }
+
+    #[test]
+    fn only_an_empty_file_gets_the_advice_to_join_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
+        let secret = Identity::from_seed([7; 32]).secret_text();
+        for (text, is_lost) in [
+            ("\0\0\n", true),
+            ("-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIGj\n", false),
+            (&format!("key = {}", *secret), false),
+        ] {
+            fs::write(&path, text).unwrap();
+            let hint = read_key(&path).unwrap_err().hint.unwrap();
+            assert_eq!(hint.contains("join again"), is_lost, "{hint}");
+        }
     }
 }

@@ -263,10 +263,9 @@ fn wss_listener_needs_a_trusted_certificate_and_follows_its_renewal() {
     let (ann, address) = (TestBot::new(), free_address());
     let install = |bot: &TestBot, certified: &rcgen::CertifiedKey<rcgen::KeyPair>| {
         bot.write("cert.pem", pem("CERTIFICATE", certified.cert.der()));
-        bot.write(
-            "key.pem",
-            pem("PRIVATE KEY", &certified.signing_key.serialize_der()),
-        );
+        // An editor has added a byte order mark.
+        let key = pem("PRIVATE KEY", &certified.signing_key.serialize_der());
+        bot.write("key.pem", format!("\u{feff}{key}"));
     };
     install(&ann, &old);
     let server = ann.spawn(&format!(
