@@ -46,18 +46,27 @@ fn input_name(file: &Path) -> String {
     }
 }
 
-/// Reads a file, or standard input if `file` is `-`. Stops with an error after `limit` bytes.
+/// Reads a file, or standard input if `file` is `-`. Stops with an error after `limit` bytes, or at
+/// once if the file is known to be longer.
 pub(crate) fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut read = |input: &mut dyn Read| input.take(limit + 1).read_to_end(&mut bytes);
-    let result = if file == Path::new("-") {
-        read(&mut io::stdin())
+    let operation = format!("cannot read {}", input_name(file));
+    let (input, known_len): (Box<dyn Read>, _) = if file == Path::new("-") {
+        (Box::new(io::stdin()), 0)
     } else {
-        File::open(file).and_then(|mut file| read(&mut file))
+        let file = File::open(file).context(&operation)?;
+        let len = file.metadata().context(&operation)?.len();
+        (Box::new(file), len)
     };
 
-    let operation = format!("cannot read {}", input_name(file));
-    if result.context(&operation)? as u64 > limit {
+    let mut bytes = Vec::new();
+    if known_len <= limit {
+        // A buffer that grows could take twice the file's length.
+        let reserved = bytes.try_reserve_exact(known_len as usize);
+        reserved.map_err(io::Error::from).context(&operation)?;
+        let read = input.take(limit + 1).read_to_end(&mut bytes);
+        read.context(&operation)?;
+    }
+    if known_len.max(bytes.len() as u64) > limit {
         let message = format!("{operation}: it is longer than {limit} bytes");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
@@ -75,7 +84,11 @@ pub(crate) fn read_text(file: &Path) -> Result<String> {
 pub(crate) fn decode(bytes: &[u8], encoding: &'static Encoding, has_ended: bool) -> Result<String> {
     let mut decoder = encoding.new_decoder();
     let max_len = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-    let mut text = String::with_capacity(max_len.unwrap_or_default());
+    let mut text = String::new();
+    let reserved = text.try_reserve_exact(max_len.unwrap_or(usize::MAX));
+    reserved
+        .map_err(io::Error::from)
+        .context("cannot decode it")?;
 
     let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, has_ended);
     if result != DecoderResult::InputEmpty {

@@ -3,7 +3,9 @@
 //! A key or a string that is not safe as a cell is written as a JSON string, which starts with a
 //! quotation mark. The usual remedy, a leading apostrophe, could not be told from the data.
 
-use csv::{QuoteStyle, StringRecord};
+use std::borrow::Cow;
+
+use csv::QuoteStyle;
 use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
 use serde::Serialize;
@@ -37,128 +39,25 @@ struct CsvRow {
     own: bool,
 }
 
-/// The first row that has the columns `key` and `value`.
-struct Header {
-    /// Its offset in the file, in bytes.
-    start: usize,
-    delimiter: u8,
-    /// `true` if it has blanks around its cells, which are then no part of any cell.
-    is_padded: bool,
+pub(super) fn is_cell_type(cell: &str) -> bool {
+    CELL_TYPES.iter().any(|name| is_name(cell, name))
 }
 
-impl Header {
-    fn find(text: &str, delimiter: u8) -> Option<Self> {
-        records(text, delimiter).find_map(|record| {
-            let cell = |name| {
-                record
-                    .iter()
-                    .find(|cell| is_name(&cell.replace('"', ""), name))
-            };
-            let cells = [cell("key")?, cell("value")?];
-            Some(Self {
-                start: offset(&record),
-                delimiter,
-                is_padded: cells.iter().any(|cell| cell.trim() != *cell),
-            })
-        })
-    }
-}
-
-/// Returns the records that have content.
-fn records(text: &str, delimiter: u8) -> impl Iterator<Item = StringRecord> {
-    let reader = csv::ReaderBuilder::new()
-        .delimiter(delimiter)
-        .has_headers(false)
-        .flexible(true)
-        .from_reader(text.as_bytes());
-    // With rows of any length, reading a `str` cannot fail.
-    let records = reader.into_records().flatten();
-    records.filter(|record| record.iter().any(|cell| !cell.trim().is_empty()))
-}
-
-fn offset(record: &StringRecord) -> usize {
-    record.position().map_or(0, |it| it.byte() as usize)
-}
-
-/// Returns the number of the first line from `offset` on that is not empty.
-fn line_at(text: &str, offset: usize) -> usize {
-    let rest = text[offset..].trim_start_matches(['\r', '\n']);
-    text[..text.len() - rest.len()].matches('\n').count() + 1
-}
-
-pub(super) fn read(text: &str) -> Result<Vec<ReadRow>> {
-    if text.trim().is_empty() {
-        return Ok(Vec::new());
-    }
-    let headers = b",;\t".map(|delimiter| Header::find(text, delimiter));
-    let header = headers.into_iter().flatten().min_by_key(|it| it.start);
-    let header = header.ok_or_else(|| invalid("no line has the columns `key` and `value`"))?;
-
-    let table = tidy(text, &header)?;
-    let mut records = records(&table, header.delimiter);
-    let names = records.next().unwrap_or_default();
-    let rows = records.map(|record| {
-        let line = || format!("line {}", line_at(&table, offset(&record)));
-        read_row(&names, &record).map_err(|error| invalid(error.context(line())))
-    });
-    rows.collect()
-}
-
-/// Returns `text` without padding, and with empty lines in place of the title.
-///
-/// Checks that each cell that starts with a quotation mark also ends with one, as in RFC 4180. The
-/// `csv` crate accepts any input. It would take the following rows for a part of the cell, up to
-/// the next quotation mark or the end of the file.
-fn tidy(text: &str, header: &Header) -> Result<String> {
-    let cell_ends = [header.delimiter.into(), '\r', '\n'];
-    let is_padding = |it: char| header.is_padded && it.is_whitespace() && !cell_ends.contains(&it);
-
-    let (title, mut rest) = text.split_at(header.start);
-    let mut table: String = title.matches('\n').collect();
-    while !rest.is_empty() {
-        let cell = rest.trim_start_matches(is_padding);
-        let after_cell = match cell.strip_prefix('"') {
-            Some(content) => skip_quoted_cell(content).map(|it| it.trim_start_matches(is_padding)),
-            None => Some(cell.trim_start_matches(|it| !cell_ends.contains(&it))),
-        };
-        let Some(after_cell) = after_cell.filter(|it| it.is_empty() || it.starts_with(cell_ends))
-        else {
-            let line = line_at(text, text.len() - cell.len());
-            return Err(invalid(format_args!(
-                "line {line}: a cell starts with a quotation mark, but does not end with one"
-            )));
-        };
-
-        let (cell_end, next_cell) = after_cell.split_at_checked(1).unwrap_or_default();
-        table += cell[..cell.len() - after_cell.len()].trim_end_matches(is_padding);
-        table += cell_end;
-        rest = next_cell;
-    }
-    Ok(table)
-}
-
-/// Returns the text after the closing quotation mark, if there is one.
-fn skip_quoted_cell(mut content: &str) -> Option<&str> {
-    loop {
-        let (_, rest) = content.split_once('"')?;
-        match rest.strip_prefix('"') {
-            // Two marks stand for one within the cell.
-            Some(more) => content = more,
-            None => return Some(rest),
-        }
-    }
-}
-
-fn read_row(names: &StringRecord, record: &StringRecord) -> Result<ReadRow> {
+/// Converts the cells of a `record`. An error is one of the whole file.
+pub(super) fn read_row(names: &[Cow<'_, str>], record: &[Cow<'_, str>]) -> Result<ReadRow> {
     if record.iter().skip(names.len()).any(|cell| !cell.is_empty()) {
         return Err(invalid("the row has more cells than the header"));
     }
-    let cells = || names.iter().zip(record);
+    let cells = || {
+        names
+            .iter()
+            .map(|it| &**it)
+            .zip(record.iter().map(|it| &**it))
+    };
     // A column such as `Type` may be the owner's, so it counts only if it names one of our types.
     let type_in = |column| {
-        let is_type = |cell| CELL_TYPES.iter().any(|name| is_name(cell, name));
         cells()
-            .find(|&(name, cell)| name == column || (is_name(name, column) && is_type(cell)))
+            .find(|&(name, cell)| name == column || (is_name(name, column) && is_cell_type(cell)))
             .map_or("", |it| it.1)
     };
 

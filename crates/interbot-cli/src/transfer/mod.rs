@@ -12,9 +12,11 @@ mod facts;
 mod format;
 mod import;
 mod number;
+mod records;
 mod report;
 mod row;
 mod source;
+mod table;
 
 pub(crate) use self::export::ExportArgs;
 pub(crate) use self::facts::ImportFactsArgs;

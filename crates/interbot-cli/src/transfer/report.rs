@@ -24,7 +24,7 @@ pub(super) struct Report {
     skip_rule: &'static str,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rejection {
     pub(super) key: String,
     pub(super) error: Error,

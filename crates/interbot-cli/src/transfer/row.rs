@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
-use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
+use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::author::parse_author;
@@ -13,6 +13,9 @@ use super::number;
 use super::report::Rejection;
 use crate::error::{Result, invalid};
 use crate::kind::Kind;
+
+/// The length of the start of a file that must show its format, in bytes.
+pub(super) const HEAD_LEN: usize = 64 << 10;
 
 const FIELDS: [&str; 7] = [
     "key",
@@ -65,11 +68,33 @@ impl Row {
 /// A row of a file, or the reason why it alone is not imported.
 pub(super) type ReadRow = std::result::Result<Row, Rejection>;
 
+/// What a file has.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) rows: Vec<ReadRow>,
+    /// Sentences for the report about the lines that are no rows.
+    pub(super) notes: Vec<String>,
+}
+
+/// Returns the lines within the first [`HEAD_LEN`] bytes of `text`, or the start of a longer line.
+pub(super) fn head(text: &str) -> &str {
+    if text.len() <= HEAD_LEN {
+        return text;
+    }
+    let start = &text[..text.floor_char_boundary(HEAD_LEN)];
+    let mut ends = ['\n', '\r'].into_iter().filter_map(|it| start.rfind(it));
+    ends.next().map_or(start, |end| &start[..=end])
+}
+
 /// Returns `true` if `spelling` means `name`, as `Expires At` and `expiresAt` mean `expires_at`.
 pub(super) fn is_name(spelling: &str, name: &str) -> bool {
     let letters = spelling.bytes().filter(|byte| !b" \t_-".contains(byte));
     let letters = letters.map(|byte| byte.to_ascii_lowercase());
     letters.eq(name.bytes().filter(|byte| *byte != b'_'))
+}
+
+fn is_field(spelling: &str) -> bool {
+    FIELDS.iter().any(|name| is_name(spelling, name))
 }
 
 /// The members of a JSON object, or the cells of a row. A map would hide repeated names, and lose
@@ -82,8 +107,7 @@ impl Fields {
     }
 
     pub(super) fn has_foreign_name(&self) -> bool {
-        let is_known = |spelling| FIELDS.iter().any(|name| is_name(spelling, name));
-        !self.0.iter().all(|(spelling, _)| is_known(spelling))
+        !self.0.iter().all(|(spelling, _)| is_field(spelling))
     }
 
     /// Returns `true` if an export has written these fields as a row.
@@ -183,7 +207,10 @@ impl Fields {
 }
 
 /// Reads a JSON object, and converts it within the parser, so that an error gets its position.
-pub(super) struct ObjectVisitor<T>(pub(super) fn(Fields) -> Result<T>);
+struct ObjectVisitor<T> {
+    is_wanted: fn(&str) -> bool,
+    convert: fn(Fields) -> Result<T>,
+}
 
 impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
     type Value = T;
@@ -193,9 +220,24 @@ impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<T, A::Error> {
-        let members = std::iter::from_fn(|| members.next_entry().transpose());
-        let fields = Fields(members.collect::<std::result::Result<_, _>>()?);
-        self.0(fields).map_err(de::Error::custom)
+        let mut fields = Vec::new();
+        while let Some(name) = members.next_key::<String>()? {
+            if (self.is_wanted)(&name) {
+                fields.push((name, members.next_value()?));
+            } else {
+                members.next_value::<IgnoredAny>()?;
+            }
+        }
+        (self.convert)(Fields(fields)).map_err(de::Error::custom)
+    }
+}
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        from.deserialize_map(ObjectVisitor {
+            is_wanted: |_| true,
+            convert: Ok,
+        })
     }
 }
 
@@ -203,6 +245,10 @@ pub(super) struct JsonRow(pub(super) ReadRow);
 
 impl<'de> Deserialize<'de> for JsonRow {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
-        from.deserialize_map(ObjectVisitor(|fields| fields.to_row().map(Self)))
+        // In a file of another kind, the other members can be most of the file.
+        from.deserialize_map(ObjectVisitor {
+            is_wanted: is_field,
+            convert: |fields| fields.to_row().map(Self),
+        })
     }
 }

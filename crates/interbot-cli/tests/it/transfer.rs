@@ -148,6 +148,34 @@ fn endless_input_is_refused_with_its_limit() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn wrong_or_oversized_file_is_refused_in_little_memory() {
+    let bot = TestBot::create("ann");
+    bot.write("log", "12:00 <ann> hello, world\n".repeat(2_000_000));
+    bot.write(
+        "map",
+        format!("{{{}\"a\":1}}", "\"a\":1,".repeat(1_000_000)),
+    );
+    let image = std::fs::File::create(bot.path("image")).unwrap();
+    image.set_len(2 << 30).unwrap();
+
+    for (line, cause) in [
+        ("import notes log", "check --format"),
+        ("import notes log --format csv", "no line"),
+        ("import-facts log", "no factoids"),
+        ("import notes map", "--format json"),
+        ("import notes image", "longer than"),
+    ] {
+        // The log has 50 MB.
+        let script = format!("ulimit -d 90000; exec \"$0\" -d bot {line}");
+        let mut shell = isolated("sh", &bot.path(""));
+        let mut import = Process::spawn(shell.args(["-c", &script, PROGRAM]));
+        assert_eq!(import.wait(), Some(2), "{line}: {}", import.stderr());
+        assert!(import.stderr().contains(cause), "{}", import.stderr());
+    }
+}
+
 #[test]
 fn karma_of_two_spellings_is_added_up_once() {
     let bot = TestBot::create("ann");
