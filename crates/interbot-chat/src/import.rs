@@ -16,6 +16,7 @@ use crate::facts::{Fact, Key, KeyScope};
 use crate::{bans, facts, karma};
 
 pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
+pub use crate::facts::{date_factoids, factoid_entry};
 pub use crate::rejection::Rejection;
 
 /// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`
@@ -69,6 +70,8 @@ pub struct Factpack {
     pub facts: Vec<Fact>,
     /// The parts of the file that are not factoids.
     pub rejected: Vec<Rejection>,
+    /// The number of lines that are comments.
+    pub comments: u64,
 }
 
 /// Reads an infobot factpack, which has one `KEY => TEXT` per line.
@@ -101,7 +104,8 @@ pub fn infobot(file: &[u8]) -> Factpack {
 
         match split {
             Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
-            None if line.is_empty() || line.starts_with('#') => {}
+            None if line.is_empty() => {}
+            None if line.starts_with('#') => pack.comments += 1,
             None => pack.rejected.push(rejection("expected `KEY => TEXT`")),
         }
     }

@@ -15,7 +15,7 @@ use interbot::client::{Bot, Map};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use bulk::exported_entry;
-pub use bulk::{ImportOptions, ImportReport};
+pub use bulk::{ImportOptions, ImportReport, date_factoids, factoid_entry};
 pub(crate) use key::KeyScope;
 pub use key::{InvalidKey, Key};
 pub use revert::RevertReport;

@@ -396,11 +396,28 @@ fn undated_import_loses_to_a_fact_that_the_bot_has_not_received() {
         let pack = import::infobot(b"kettle => on the shelf\nsugar => in the tin\n");
         let facts = Facts::new(&teabot.bot);
         let report = facts.import(pack.facts, ImportOptions::default()).await;
-        assert_eq!(report.unwrap().written, 2);
+        let report = report.unwrap();
+        assert_eq!((report.written, report.dated_back), (2, true));
 
         sim.heal_and_settle().await;
         assert_contains(teabot.ask("ann", "what kettle").await, "in the cellar");
         assert_contains(mugbot.ask("ann", "history sugar").await, "imported");
+    });
+}
+
+#[test]
+fn undated_import_in_an_idle_community_gets_the_present_time() {
+    Sim::run(1, async |sim| {
+        let [teabot, _mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        sim.sleep(seconds(300)).await;
+        let start = teabot.bot.now().await.unwrap().wall;
+
+        let facts = Facts::new(&teabot.bot);
+        let pack = import::infobot(b"sugar => in the tin\n");
+        let report = facts.import(pack.facts, ImportOptions::default()).await;
+        let history = facts.history(&"sugar".parse().unwrap()).await.unwrap();
+        assert!(history[0].written_at >= start);
+        assert!(!report.unwrap().dated_back);
     });
 }
 

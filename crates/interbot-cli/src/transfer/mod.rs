@@ -7,6 +7,7 @@
 mod author;
 mod catch_up;
 mod csv;
+mod dates;
 mod export;
 mod facts;
 mod format;

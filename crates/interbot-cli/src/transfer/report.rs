@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use interbot::api::{Error, RejectedEntry};
+use interbot::api::{BatchReport, Error};
 use serde::Serialize;
 
 use crate::error::{Result, invalid};
@@ -17,9 +17,12 @@ pub(super) struct Report {
     pub(super) written: u64,
     pub(super) skipped: u64,
     rejected: Vec<Rejection>,
+    pub(super) expired: u64,
+    /// `true` if the new rows without a date were dated back.
+    pub(super) dated_back: bool,
     notes: Vec<String>,
     dry_run: bool,
-    /// The start of a sentence that says which keys are skipped.
+    /// A sentence, without its full stop, that says which keys are skipped.
     #[serde(skip)]
     skip_rule: &'static str,
 }
@@ -28,6 +31,10 @@ pub(super) struct Report {
 pub(super) struct Rejection {
     pub(super) key: String,
     pub(super) error: Error,
+}
+
+pub(super) fn repeated_key() -> Error {
+    invalid("the key occurs earlier in the file")
 }
 
 impl Report {
@@ -58,10 +65,15 @@ impl Report {
         self.rejected.push(Rejection { key, error });
     }
 
-    pub(super) fn reject_all(&mut self, entries: Vec<RejectedEntry>) {
-        for entry in entries {
+    /// Counts the outcomes of one batch, and returns their number.
+    pub(super) fn add(&mut self, batch: BatchReport) -> u64 {
+        let len = batch.written + (batch.skipped.len() + batch.rejected.len()) as u64;
+        self.written += batch.written;
+        self.skipped += batch.skipped.len() as u64;
+        for entry in batch.rejected {
             self.reject(entry.key, entry.error);
         }
+        len
     }
 
     /// Adds a sentence for the owner.
@@ -75,6 +87,8 @@ impl Report {
             written,
             skipped,
             rejected,
+            expired,
+            dated_back,
             notes,
             dry_run,
             skip_rule,
@@ -85,8 +99,15 @@ impl Report {
             "{prefix}{written} written, {skipped} skipped, {} rejected",
             rejected.len()
         );
+        if *expired > 0 {
+            let _ = write!(text, ", {expired} expired");
+        }
         if *skipped > 0 {
-            let _ = write!(text, "\n{skip_rule}, and so are expired rows.");
+            let _ = write!(text, "\n{skip_rule}.");
+        }
+        if *dated_back {
+            text += "\nAnother member may have values that this bot lacks. New rows without a date \
+                     are dated back, and so can replace only what was dated back too.";
         }
         for note in notes {
             let _ = write!(text, "\n{}", escape(note));

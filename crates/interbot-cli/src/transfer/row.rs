@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use interbot::api::Json;
+use interbot::api::{Error, Json};
 use interbot::{BotId, UnixMillis};
 use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -26,12 +26,12 @@ const FIELDS: [&str; 7] = [
     "author",
     "own",
 ];
-/// The times that are evidently not milliseconds: a spreadsheet's days or seconds, which would be
-/// before 1974, and microseconds or nanoseconds, which would be after the year 5000.
-const OTHER_UNITS: [Range<u64>; 2] = [
-    10_u64.pow(4)..10_u64.pow(11),
-    10_u64.pow(14)..10_u64.pow(19),
-];
+/// The numbers that are no plausible time in milliseconds: a lifetime, a spreadsheet's days or
+/// seconds, which would be before 1974, and microseconds or nanoseconds, which would be after the
+/// year 5000.
+const IMPLAUSIBLE: [Range<u64>; 2] = [0..10_u64.pow(11), 10_u64.pow(14)..10_u64.pow(19)];
+/// A value that was dated back to 1970 is exported with a `written_at` below this.
+const DATED_BACK: UnixMillis = UnixMillis(10_000);
 
 /// One entry in a file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -150,18 +150,20 @@ impl Fields {
         let written_at = self.time("written_at")?;
         let expires_at = self.time("expires_at")?;
 
-        // An export has milliseconds, however wrong its author's clock was. But an expiry before
-        // the write has been edited.
-        let is_exported = self.is_exported();
-        for (name, time) in [("written_at", written_at), ("expires_at", expires_at)] {
-            if let Some(UnixMillis(number)) = time
-                && OTHER_UNITS.iter().any(|range| range.contains(&number))
-                && !(is_exported && time >= written_at)
-            {
-                return Err(invalid(format_args!(
-                    "`{name}` must be in milliseconds, and {number} is in seconds or another unit"
-                )));
-            }
+        // An export has milliseconds, however wrong its author's clock was. But an expiry that
+        // does not follow the write has been edited.
+        let is_implausible = |time: &UnixMillis| IMPLAUSIBLE.iter().any(|it| it.contains(&time.0));
+        if let Some(time) = written_at.filter(is_implausible)
+            && time >= DATED_BACK
+            && !self.is_exported()
+        {
+            return Err(implausible("written_at", time));
+        }
+        if let Some(time) = expires_at.filter(is_implausible)
+            && !(written_at.is_some_and(|it| it < time) && self.is_exported())
+        {
+            let hint = "give a time and not a duration, or none if the value does not expire";
+            return Err(implausible("expires_at", time).with_hint(hint));
         }
         Ok((written_at, expires_at))
     }
@@ -204,6 +206,12 @@ impl Fields {
             result => result,
         }
     }
+}
+
+fn implausible(name: &str, UnixMillis(number): UnixMillis) -> Error {
+    invalid(format_args!(
+        "`{name}` must be in Unix milliseconds, in which {number} is no plausible time"
+    ))
 }
 
 /// Reads a JSON object, and converts it within the parser, so that an error gets its position.

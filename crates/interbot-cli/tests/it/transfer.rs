@@ -180,8 +180,9 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
 fn karma_of_two_spellings_is_added_up_once() {
     let bot = TestBot::create("ann");
     bot.write("karma.json", r#"{"Bob": 2, "tea": 1, "bob": 640}"#);
-    for _ in 0..2 {
-        bot.run("import chat-karma karma.json");
+    for expected in [[3, 0, 0], [0, 3, 0]] {
+        let report = bot.json("import chat-karma karma.json");
+        assert_eq!(counts(&report), json!(expected));
         assert_eq!(bot.run("get chat-karma bob"), "642\n");
     }
 
@@ -386,12 +387,13 @@ fn deepest_value_can_be_listed_and_exported_and_a_deeper_one_is_refused() {
 }
 
 #[test]
-fn expired_rows_are_skipped() {
+fn expired_rows_are_counted_separately() {
     let bot = TestBot::create("ann");
-    bot.write("mutes.csv", "key,value,expires_at\nbob,x,1000\neve,x,\n");
+    let rows = "key,value,expires_at\nbob,x,2020-01-01T00:00:00Z\neve,x,\n";
+    bot.write("mutes.csv", rows);
     assert_eq!(
-        counts(&bot.json("import mutes mutes.csv")),
-        json!([1, 1, 0])
+        bot.run("import mutes mutes.csv"),
+        "1 written, 0 skipped, 0 rejected, 1 expired\n"
     );
     assert_eq!(
         bot.json("export mutes --format json"),
@@ -463,6 +465,45 @@ fn undated_import_keeps_the_values_and_deletions_of_an_absent_member() {
     let notes = ann.json("export notes --format json");
     assert_eq!(notes, json!({ "wifi": "mine", "bus": "old" }));
     assert_eq!(ann.json("get chat-facts wifi")["value"]["text"], "mine");
+}
+
+#[test]
+fn repeated_import_follows_its_earlier_rows_and_loses_to_an_absent_member() {
+    let mut ann = TestBot::create("ann");
+    let mut cleo = ann.admit("cleo", "learner");
+    let run_ann = format!("run --listen {}", ann.address());
+    write_log(&ann, "log.json", 0..3, false);
+    assert_eq!(ann.json("import quotes log.json")["dated_back"], false);
+    ann.stop();
+    cleo.run("put quotes #tea/993 6 --parse");
+    cleo.stop();
+
+    // The file has grown. Its row 5 is also written by hand, which is later than cleo's write.
+    ann.start(&run_ann);
+    ann.run("put quotes #tea/994 5 --parse");
+    write_log(&ann, "log.json", 0..7, false);
+    let report = ann.json("import quotes log.json --no-wait");
+    assert_eq!(counts(&report), json!([3, 4, 0]));
+    assert_eq!(report["dated_back"], true);
+
+    cleo.start("run");
+    wait_until(|| ann.json("status")["data"]["root"] == cleo.json("status")["data"]["root"]);
+    let values = log_field(&ann, "quotes", "value");
+    assert_eq!(values, json!([0, 1, 2, 3, 4, 6, 5]));
+    assert_eq!(ann.json("get quotes #tea/993")["author"]["name"], "cleo");
+}
+
+#[test]
+fn exported_factoid_without_a_change_keeps_the_date_of_its_row() {
+    let bot = TestBot::create("ann");
+    let fact = json!({ "key": "tea", "text": "hot" });
+    let row = json!({ "key": "tea", "value": fact, "written_at": 1_700_000_000_000_u64 });
+    bot.write("facts.jsonl", row.to_string());
+    bot.run("import-facts facts.jsonl");
+    assert_eq!(
+        bot.json("get chat-facts tea")["written_at"],
+        row["written_at"]
+    );
 }
 
 #[test]

@@ -262,6 +262,6 @@ FAQ => see the wiki
     bot.run("export chat-facts backup.jsonl");
     assert!(
         bot.run("import-facts backup.jsonl --overwrite")
-            .starts_with("3 written, 0 skipped, 0 rejected")
+            .starts_with("3 written, 1 skipped, 0 rejected")
     );
 }
