@@ -12,12 +12,14 @@
 use interbot::UnixMillis;
 use interbot::api::{Error, Json, MergeKind};
 
-use crate::facts::{Fact, Key, KeyScope};
-use crate::{bans, facts, karma};
+use crate::facts::{CHANNEL_SEPARATOR, Fact, Key, KeyScope};
+use crate::{bans, facts, invalid, karma};
 
 pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
 pub use crate::facts::{date_factoids, factoid_entry};
 pub use crate::rejection::Rejection;
+
+const SEPARATORS: [&str; 3] = ["=>", "=is=>", "=are=>"];
 
 /// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`
 /// for any other `namespace`.
@@ -81,28 +83,20 @@ pub struct Factpack {
 /// skipped. `<reply>`, `<action>` and `$who` keep their meaning.
 #[must_use]
 pub fn infobot(file: &[u8]) -> Factpack {
-    let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     let mut pack = Factpack::default();
     // The editors of classic Mac OS end lines with a carriage return alone.
     let line_end = if file.contains(&b'\n') { b'\n' } else { b'\r' };
     for (line, number) in file.split(|&byte| byte == line_end).zip(1_u64..) {
         let rejection = |message| Rejection::new(&format!("line {number}"), message);
-        let Ok(line) = str::from_utf8(line).map(str::trim) else {
+        let Ok(line) = str::from_utf8(line) else {
             pack.rejected.push(rejection("the line is not UTF-8"));
             continue;
         };
 
-        let first = |separators: &[&str]| {
-            let splits = separators
-                .iter()
-                .filter_map(|separator| line.split_once(separator));
-            splits.min_by_key(|(key, _)| key.len())
-        };
-        // A separator with spaces takes precedence, so that a key can be `<=>`.
-        let split =
-            first(&[" => ", " =is=> ", " =are=> "]).or_else(|| first(&["=>", "=is=>", "=are=>"]));
+        // `cat` keeps the byte order mark of each file.
+        let line = line.trim_start_matches('\u{feff}').trim();
 
-        match split {
+        match split_factoid(line) {
             Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
             None if line.is_empty() => {}
             None if line.starts_with('#') => pack.comments += 1,
@@ -112,9 +106,67 @@ pub fn infobot(file: &[u8]) -> Factpack {
     pack
 }
 
+/// Splits a line at its first separator. One that is set apart by blanks or a tab takes precedence,
+/// so that a key can be `<=>`.
+fn split_factoid(line: &str) -> Option<(&str, &str)> {
+    let splits = || {
+        line.match_indices('=').filter_map(|(index, _)| {
+            let (key, rest) = line.split_at(index);
+            let text = SEPARATORS.iter().find_map(|it| rest.strip_prefix(it))?;
+            Some((key, text))
+        })
+    };
+    let is_set_apart = |(key, text): &(&str, &str)| {
+        (key.ends_with(char::is_whitespace) && text.starts_with(char::is_whitespace))
+            || key.ends_with('\t')
+            || (text.starts_with('\t') && !text.trim_start().starts_with('='))
+    };
+    splits().find(is_set_apart).or_else(|| splits().next())
+}
+
+/// Checks the key of a score that is not from an export, and returns it without outer blanks.
+///
+/// [`entry`] takes whatever precedes two spaces for a channel, since a channel can have any name on
+/// some platforms. In a list of scores, they can also be part of a name.
+///
+/// # Errors
+///
+/// Returns an error if two spaces follow anything but a channel of IRC or a room of Matrix.
+pub fn listed_score(key: &str) -> Result<&str, Error> {
+    let key = key.trim();
+    let is_channel = |name: &str| name.starts_with(['#', '&', '+', '!']) && !name.contains(' ');
+    let split = key.rsplit_once(CHANNEL_SEPARATOR);
+    if split.is_none_or(|(channel, _)| is_channel(channel)) {
+        return Ok(key);
+    }
+    Err(
+        invalid("the two spaces can be part of a name, or follow a channel")
+            .with_hint("write one space, or give the row the `kind` counter if it has a channel"),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn factoid_is_split_at_the_separator_that_is_set_apart() {
+        for (line, key, text) in [
+            ("f\t=> x => y", "f", "x => y"),
+            ("f =>\tx => y", "f", "x => y"),
+            ("f\t=>x => y", "f", "x => y"),
+            ("f=>\tx => y", "f", "x => y"),
+            ("f\t=is=>\tx => y", "f", "x => y"),
+            ("<=>\t=> compare", "<=>", "compare"),
+            ("a <=> b => compare", "a <=> b", "compare"),
+            ("f=>x=>y", "f", "x=>y"),
+            ("#tea => a channel", "#tea", "a channel"),
+            ("\n\u{feff}tea => hot", "tea", "hot"),
+        ] {
+            let facts = infobot(line.as_bytes()).facts;
+            assert_eq!(facts, [Fact::new(key, text, "")], "{line}");
+        }
+    }
 
     #[test]
     fn factpack_yields_facts_and_rejected_lines() {

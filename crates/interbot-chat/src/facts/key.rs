@@ -10,7 +10,7 @@ use crate::case::{CaseMapping, fold};
 use crate::text;
 
 /// Separates a channel from a key in the store. No [`Key`] contains two spaces in a row.
-const CHANNEL_SEPARATOR: &str = "  ";
+pub(crate) const CHANNEL_SEPARATOR: &str = "  ";
 
 /// The key of a factoid or a karma score.
 ///

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport, date_factoids, factoid_entry};
-pub(crate) use key::KeyScope;
+pub(crate) use key::{CHANNEL_SEPARATOR, KeyScope};
 pub use key::{InvalidKey, Key};
 pub use revert::RevertReport;
 pub(crate) use revert::{Confidence, Revert};

@@ -193,6 +193,31 @@ fn karma_of_two_spellings_is_added_up_once() {
 }
 
 #[test]
+fn score_with_two_spaces_is_found_or_rejected_and_any_channel_is_exported() {
+    let bot = TestBot::create("ann");
+    let scores = json!({ "green  tea": 1, "  Bob  ": 2, "#Tea  Joe": 3, "!a:example.org  joe": 4 });
+    bot.write("karma.json", scores.to_string());
+    let report = bot.fails("import chat-karma karma.json", 2, "1 entry was not");
+    assert!(report.contains("rejected `green  tea`"), "{report}");
+
+    let score = |bot: &TestBot, params: Value| bot.json(&format!("rpc chat.karma '{params}'"));
+    let mut added = json!({ "key": "joe", "channel": "Tea room", "amount": 5 });
+    score(&bot, added.clone());
+    added["amount"].take();
+    let copy = TestBot::create("copy");
+    copy.write("karma.csv", bot.run("export chat-karma --format csv"));
+    copy.run("import chat-karma karma.csv");
+    for (params, expected) in [
+        (json!({ "key": "bob" }), 2),
+        (json!({ "key": "joe", "channel": "#tea" }), 3),
+        (json!({ "key": "joe", "channel": "!a:example.org" }), 4),
+        (added, 5),
+    ] {
+        assert_eq!(score(&copy, params), expected);
+    }
+}
+
+#[test]
 fn export_of_several_pages_imports_unchanged() {
     let bot = TestBot::create("ann");
     let values: serde_json::Map<_, _> = (0..1_100)
