@@ -9,6 +9,7 @@ mod backup;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod embedded;
+mod generated_files;
 mod log;
 mod network;
 mod operations;
