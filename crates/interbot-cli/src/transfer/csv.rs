@@ -70,7 +70,7 @@ pub(super) fn read_row(names: &[Cow<'_, str>], record: &[Cow<'_, str>]) -> Resul
             word if is_name(name, "kind") => Json::encode(&word.to_lowercase())?,
             word => read_bool(word).map_or_else(|| Json::encode(word), Ok)?,
         };
-        fields.push((name.into(), value));
+        fields.push((name.into(), Ok(value)));
     }
     Fields(fields).to_row()
 }

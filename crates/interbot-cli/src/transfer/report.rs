@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use interbot::api::{BatchReport, Error};
+use interbot::api::{BatchReport, Error, ErrorKind};
+use interbot::data::MAX_VALUE_LEN;
 use serde::Serialize;
 
 use crate::error::{Result, invalid};
@@ -35,6 +36,11 @@ pub(super) struct Rejection {
 
 pub(super) fn repeated_key() -> Error {
     invalid("the key occurs earlier in the file")
+}
+
+pub(super) fn too_large(len: usize) -> Error {
+    let message = format!("{len} bytes exceed the limit of {MAX_VALUE_LEN}");
+    Error::new(ErrorKind::TooLarge, message)
 }
 
 impl Report {

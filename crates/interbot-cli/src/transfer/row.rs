@@ -4,18 +4,23 @@ use std::fmt;
 use std::ops::Range;
 
 use interbot::api::{Error, Json};
+use interbot::data::MAX_VALUE_LEN;
 use interbot::{BotId, UnixMillis};
-use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
+use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 
 use super::author::parse_author;
 use super::number;
-use super::report::Rejection;
+use super::report::{Rejection, too_large};
 use crate::error::{Result, invalid};
 use crate::kind::Kind;
 
 /// The length of the start of a file that must show its format, in bytes.
 pub(super) const HEAD_LEN: usize = 64 << 10;
+
+/// Escapes can make a value six times as long as it is stored.
+const MAX_ESCAPED_LEN: usize = 6 * MAX_VALUE_LEN;
 
 const FIELDS: [&str; 7] = [
     "key",
@@ -98,8 +103,8 @@ fn is_field(spelling: &str) -> bool {
 }
 
 /// The members of a JSON object, or the cells of a row. A map would hide repeated names, and lose
-/// the order of a log.
-pub(super) struct Fields(pub(super) Vec<(String, Json)>);
+/// the order of a log. A value is an error if it is far too large to be stored.
+pub(super) struct Fields(pub(super) Vec<(String, Result<Json>)>);
 
 impl Fields {
     pub(super) fn has(&self, name: &str) -> bool {
@@ -119,12 +124,15 @@ impl Fields {
     pub(super) fn to_row(&self) -> Result<ReadRow> {
         let missing = |name| invalid(format_args!("a row has no `{name}`"));
         let key = self.decode("key")?.ok_or_else(|| missing("key"))?;
-        let value = self.get("value")?.ok_or_else(|| missing("value"))?;
+        let value = match self.find("value")?.ok_or_else(|| missing("value"))?.clone() {
+            Ok(value) => value,
+            Err(error) => return Ok(Err(Rejection { key, error })),
+        };
         let row = Row {
             kind: self.decode_unless_foreign("kind")?,
             author: self.author(),
             own: self.decode_unless_foreign("own")?.unwrap_or(false),
-            ..Row::new(key, value.clone())
+            ..Row::new(key, value)
         };
 
         Ok(match self.times() {
@@ -173,7 +181,7 @@ impl Fields {
         let Some(value) = self.get(name)?.filter(|value| !is_empty(value)) else {
             return Ok(None);
         };
-        number::time(value).map(Some).ok_or_else(|| {
+        number::time(&value).map(Some).ok_or_else(|| {
             invalid(format_args!(
                 "`{name}` is {value:.40}, and must be Unix milliseconds or a time such as \
                  2026-01-31T18:00:00Z"
@@ -181,7 +189,11 @@ impl Fields {
         })
     }
 
-    fn get(&self, name: &str) -> Result<Option<&Json>> {
+    fn get(&self, name: &str) -> Result<Option<Json>> {
+        self.find(name)?.cloned().transpose()
+    }
+
+    fn find(&self, name: &str) -> Result<Option<&Result<Json>>> {
         let mut found = self.0.iter().filter(|(it, _)| is_name(it, name));
         match (found.next(), found.next()) {
             (_, Some(_)) => Err(invalid(format_args!("a row has `{name}` twice"))),
@@ -230,11 +242,16 @@ impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<T, A::Error> {
         let mut fields = Vec::new();
         while let Some(name) = members.next_key::<String>()? {
-            if (self.is_wanted)(&name) {
-                fields.push((name, members.next_value()?));
-            } else {
-                members.next_value::<IgnoredAny>()?;
+            // In a file of another kind, one member can be most of the file. It is not copied.
+            let text = members.next_value::<&RawValue>()?.get();
+            if !(self.is_wanted)(&name) {
+                continue;
             }
+            let value = match text.split_ascii_whitespace().map(str::len).sum::<usize>() {
+                ..=MAX_ESCAPED_LEN => Ok(Json::parse(text).map_err(de::Error::custom)?),
+                _ => Err(too_large(text.len())),
+            };
+            fields.push((name, value));
         }
         (self.convert)(Fields(fields)).map_err(de::Error::custom)
     }
@@ -253,7 +270,6 @@ pub(super) struct JsonRow(pub(super) ReadRow);
 
 impl<'de> Deserialize<'de> for JsonRow {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
-        // In a file of another kind, the other members can be most of the file.
         from.deserialize_map(ObjectVisitor {
             is_wanted: is_field,
             convert: |fields| fields.to_row().map(Self),

@@ -157,6 +157,10 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
         "map",
         format!("{{{}\"a\":1}}", "\"a\":1,".repeat(1_000_000)),
     );
+    bot.write(
+        "dump.json",
+        json!({ "a": "tea ".repeat(12_000_000) }).to_string(),
+    );
     let image = std::fs::File::create(bot.path("image")).unwrap();
     image.set_len(2 << 30).unwrap();
 
@@ -165,9 +169,10 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
         ("import notes log --format csv", "no line"),
         ("import-facts log", "no factoids"),
         ("import notes map", "--format json"),
+        ("import notes dump.json", "1 entry was not"),
         ("import notes image", "longer than"),
     ] {
-        // The log has 50 MB.
+        // The log and the dump have about 50 MB.
         let script = format!("ulimit -d 90000; exec \"$0\" -d bot {line}");
         let mut shell = isolated("sh", &bot.path(""));
         let mut import = Process::spawn(shell.args(["-c", &script, PROGRAM]));
