@@ -148,8 +148,8 @@ fn not_utf8(bytes: &[u8], has_mark: bool) -> Error {
     }
 
     let hint = if has_mark || valid_lines >= invalid_lines {
-        "the file is mixed or damaged; correct what is not UTF-8, because --encoding applies to all \
-         of a file"
+        "the file is mixed or damaged; correct what is not UTF-8, because --encoding applies to \
+         all of a file"
     } else {
         "if the whole file has another encoding, name that, such as `--encoding windows-1252`"
     };
