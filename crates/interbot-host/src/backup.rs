@@ -285,7 +285,7 @@ fn create(
     let written = files::write_new(file, Access::Private, |output| {
         output.seek(SeekFrom::Start(prefix.len() as u64))?;
         write_rest(output)?;
-        output.sync_data()?;
+        files::sync(output)?;
         output.rewind()?;
         output.write_all(prefix)
     });

@@ -38,7 +38,7 @@ pub fn write_new(
     {
         use rustix::fs::{AtFlags, CWD, linkat};
         write(&mut file)?;
-        file.sync_all()?;
+        sync(&file)?;
         linkat(CWD, handle, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
         return sync_parent(path);
     }
@@ -52,7 +52,7 @@ pub fn write_new(
     }
     let mut file = builder.make_in(parent(&path), |name| create_unfinished(name, access))?;
     write(file.as_file_mut())?;
-    file.as_file().sync_all()?;
+    sync(file.as_file())?;
 
     if let Err(failure) = file.into_temp_path().persist_noclobber(&path) {
         // Some file systems have neither an exclusive rename nor hard links, such as exFAT through
@@ -91,7 +91,7 @@ pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
         let _ = file.set_permissions(old.permissions());
     }
 
-    let written = file.write_all(contents).and_then(|()| file.sync_all());
+    let written = file.write_all(contents).and_then(|()| sync(&file));
     drop(file);
     let replaced = written.and_then(|()| rename(&unfinished, path));
     replaced.inspect_err(|_| drop(fs::remove_file(&unfinished)))
@@ -145,6 +145,21 @@ pub fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Makes the contents and the metadata of a file durable.
+///
+/// On macOS, [`File::sync_all`] uses `F_FULLFSYNC`, which an SMB share refuses. `fsync` works there.
+pub fn sync(file: &File) -> io::Result<()> {
+    match file.sync_all() {
+        #[cfg(unix)]
+        Err(error)
+            if rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::NOTSUP) =>
+        {
+            Ok(rustix::fs::fsync(file)?)
+        }
+        result => result,
+    }
+}
+
 /// Makes the creation, renaming or removal of `path` durable, if its directory can be flushed.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
@@ -153,7 +168,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     if !cfg!(unix) {
         return Ok(());
     }
-    match File::open(parent(path)).and_then(|dir| dir.sync_all()) {
+    match File::open(parent(path)).and_then(|dir| sync(&dir)) {
         // The user may not list the directory, or its file system has no such operation.
         Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
             Ok(())

@@ -66,7 +66,7 @@ impl Origin {
         let own = created_at(&self.record)?.as_nanos();
         let database = created_at(&self.database)?.as_nanos();
         record.write_all(format!("{own}\n{database}\n").as_bytes())?;
-        record.sync_all()?;
+        files::sync(&record)?;
         files::sync_parent(&self.record)
     }
 }

@@ -123,7 +123,7 @@ impl PageDir {
             files::remove_if_exists(path)?;
             let mut file = files::create_private(path)?;
             file.write_all(value)?;
-            file.sync_all()?;
+            files::sync(&file)?;
         }
         // All pages are in one directory, so one flush makes all their names durable.
         if let Some((path, _)) = written.first() {
