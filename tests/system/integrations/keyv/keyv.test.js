@@ -51,14 +51,73 @@ test.it("another member reads a value, and sees it expire", async ({ expect }) =
 });
 
 // The suite is for Keyv 5.
-test.it("Keyv 6 keeps namespaces apart, and its values expire", async ({ expect }) => {
-  const keyv = (namespace) => new Keyv6({ store: new KeyvInterbot(ann, "six"), namespace });
-  const [cache, users] = ["cache", "users"].map(keyv);
-  await Promise.all([cache.set("bob", "old"), users.set("bob", { kept: true })]);
-  expect(await Array.fromAsync(cache.iterator())).toEqual([["bob", "old"]]);
-  await cache.clear();
-  expect([await cache.get("bob"), await users.get("bob")]).toEqual([undefined, { kept: true }]);
+const VERSIONS = { 5: Keyv, 6: Keyv6 };
+const PAIRS = [
+  [5, 5],
+  [5, 6],
+  [6, 5],
+  [6, 6],
+];
+const opener = (map) => (version, options) =>
+  new VERSIONS[version]({ store: new KeyvInterbot(ann, map), ...options });
 
-  await users.set("bob", "brief", 100);
-  await expect.poll(() => ann.map("six").len(), { timeout: 60_000 }).toBe(0);
+test.it.for(PAIRS)(
+  "Keyv %i stores what Keyv %i finds and clears",
+  async ([from, to], { expect }) => {
+    const open = opener(`pair-${from}-${to}`);
+    const entries = [
+      ["bob", { hot: true }],
+      ["fe80::1", Buffer.from("tea")],
+      ["gone", 1],
+    ];
+    const namespaces = [{}, { namespace: "users" }, { namespace: "users2" }];
+    for (const options of namespaces) {
+      await open(from, options).setMany(entries.map(([key, value]) => ({ key, value })));
+    }
+
+    // Each round finds what the earlier rounds have not cleared.
+    for (const options of namespaces) {
+      const keyv = open(to, options);
+      expect(await keyv.get("bob")).toEqual({ hot: true });
+      expect(await keyv.hasMany(["fe80::1", "joe"])).toEqual([true, false]);
+      expect(await keyv.deleteMany(["gone", "joe"])).toEqual(to === 6 ? [true, false] : false);
+      expect(await Array.fromAsync(keyv.iterator())).toEqual(entries.slice(0, 2));
+      await keyv.clear();
+      expect(await keyv.has("bob")).toBe(false);
+    }
+  },
+);
+
+test.it.for([5, 6])("Keyv %i gives the map a value's lifetime", async (version, { expect }) => {
+  const start = Date.now();
+  await opener(`lifetime-${version}`)(version).set("bob", 1, 3_600_000);
+  const { expires_at } = await ann.map(`lifetime-${version}`).entry("keyv:bob");
+  expect(expires_at - start).toBeCloseTo(3_600_000, -5);
+});
+
+test.it.for([5, 6])(
+  "Keyv %i reaches a namespace with a colon by its keys",
+  async (version, { expect }) => {
+    const open = opener(`colon-${version}`);
+    await ann.map(`colon-${version}`).put("a:b:bob", '{"value":1}');
+    expect(() => open(version, { namespace: "a:b" })).toThrow("before its colon");
+    expect(await open(version, { namespace: "a" }).get("b:bob")).toBe(1);
+  },
+);
+
+test.it("Keyv 5 without a prefix keeps its keys, and clears no others", async ({ expect }) => {
+  const open = opener("bare");
+  await open(5).set("bob", 1);
+  await open(5, { useKeyPrefix: false }).set("joe", 2);
+  const bare = open(5, { namespace: undefined, throwOnErrors: true });
+  await expect(bare.clear()).rejects.toThrow("all namespaces");
+  expect(await bare.get(["keyv:bob", "joe"])).toEqual([1, 2]);
+});
+
+test.it("a store of Keyv 6 refuses a second namespace, also after the default", ({ expect }) => {
+  for (const namespace of [undefined, "cache"]) {
+    const shared = store();
+    new Keyv6({ store: shared, namespace });
+    expect(() => new Keyv6({ store: shared, namespace: "users" })).toThrow("already serves");
+  }
 });
