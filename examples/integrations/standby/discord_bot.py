@@ -4,14 +4,20 @@ import asyncio
 import os
 import sys
 
+import aiohttp
 import discord
 
 import interbot
 
 TOKEN = os.environ["DISCORD_TOKEN"]
+# The seconds between two attempts to reach Discord.
+RETRY_DELAY = 10
+OUTAGES = (OSError, asyncio.TimeoutError, aiohttp.ClientError, discord.DiscordServerError)
+DISALLOWED_INTENTS = 4014
 
 
 async def run_client(karma: interbot.Counter) -> str | None:
+    """Returns a mistake that only the owner can correct, or `None` if Discord is unreachable."""
     # A client that has been closed cannot start again, so each run makes its own.
     intents = discord.Intents(guilds=True, messages=True, message_content=True)
     client = discord.Client(intents=intents, allowed_mentions=discord.AllowedMentions.none())
@@ -25,15 +31,26 @@ async def run_client(karma: interbot.Counter) -> str | None:
 
     try:
         async with client:
-            await client.start(TOKEN)
-    except (discord.LoginFailure, discord.PrivilegedIntentsRequired) as error:
-        # `hold` would try again, but only the owner can correct these.
+            # By default, the client would keep the hold while it waits for up to 17 minutes.
+            await client.start(TOKEN, reconnect=False)
+    except OUTAGES as error:
+        print(f"Discord is unreachable: {error!r}", file=sys.stderr)
+        return None
+    except discord.LoginFailure as error:
         return str(error)
+    except discord.ConnectionClosed as error:
+        if error.code == DISALLOWED_INTENTS:
+            return str(discord.PrivilegedIntentsRequired(error.shard_id))
+        raise
+    # After an exception, `hold` pauses longer each time, because Discord limits logins.
+    raise ConnectionError("Discord has ended the session")
 
 
-async def main() -> str | None:
+async def main() -> str:
     async with interbot.open("state", invitation=os.environ.get("INVITATION")) as bot:
-        return await bot.hold("discord", lambda: run_client(bot.counter("karma")))
+        while not (mistake := await bot.hold("discord", lambda: run_client(bot.counter("karma")))):
+            await asyncio.sleep(RETRY_DELAY)
+        return mistake
 
 
 discord.utils.setup_logging()

@@ -1,10 +1,16 @@
 // A grammY bot with a standby: of all its copies, one polls Telegram. See README.md.
 
-import { Bot } from "grammy";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Bot, HttpError } from "grammy";
 import { open } from "interbot";
 
+const RETRY_DELAY_MS = 10_000;
+const POLL_SECONDS = 10;
+
 const { INVITATION, TELEGRAM_API, TELEGRAM_TOKEN } = process.env;
-const telegram = new Bot(TELEGRAM_TOKEN, { client: { apiRoot: TELEGRAM_API } });
+// By default, a request on a dead connection would keep the hold for 500 seconds.
+const client = { apiRoot: TELEGRAM_API, timeoutSeconds: POLL_SECONDS + 5 };
+const telegram = new Bot(TELEGRAM_TOKEN, { client });
 const bot = await open("state", { invitation: INVITATION });
 
 telegram.command("praise", async (context) => {
@@ -14,10 +20,29 @@ telegram.command("praise", async (context) => {
   await context.reply(`The karma of ${thing} is ${total}.`);
 });
 
-// By default, an error in a handler ends the polling.
-telegram.catch((error) => console.error(error.message));
+// The first update that this copy has not handled.
+let offset = 0;
 
-await bot.hold("telegram", async ({ signal }) => {
-  signal.onabort = () => telegram.stop().catch((error) => console.error(error.message));
-  await telegram.start();
-});
+// Polls until Telegram is unreachable. `telegram.start()` would keep the hold and try again.
+async function poll({ signal }) {
+  try {
+    telegram.botInfo = await telegram.api.getMe(signal);
+    await telegram.api.deleteWebhook({}, signal);
+    while (true) {
+      const updates = await telegram.api.getUpdates({ offset, timeout: POLL_SECONDS }, signal);
+      for (const update of updates) {
+        offset = update.update_id + 1;
+        await telegram.handleUpdate(update).catch((error) => console.error(error.message));
+      }
+    }
+  } catch (error) {
+    const isOutage = error instanceof HttpError || error.error_code >= 500;
+    if (!isOutage) throw error;
+    if (!signal.aborted) console.error(`Telegram is unreachable: ${error.message}`);
+  }
+}
+
+while (true) {
+  await bot.hold("telegram", poll);
+  await sleep(RETRY_DELAY_MS);
+}

@@ -31,11 +31,12 @@ class StandIn:
         self.testbed, self.connected, self.answers = testbed, {}, []
         self.web, self.url = pytest.importorskip("aiohttp.web"), f"http://{testbed.address('api')}"
         self.ids = itertools.count(100)
+        self._cut_off, self._transports = (), []
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
         testbed.callback(self._loop.call_soon_threadsafe, self._loop.stop)
         application = self.web.Application()
-        application.router.add_route("*", "/{name}/{path:.*}", self.handle)
+        application.router.add_route("*", "/{name}/{path:.*}", self._accept)
         runner = self.web.AppRunner(application, handler_cancellation=True, shutdown_timeout=1)
         self._run(runner.setup())
         testbed.callback(lambda: self._run(runner.cleanup()))
@@ -44,6 +45,21 @@ class StandIn:
     def praise(self, thing):
         """Sends a user's command."""
         self._run(self.deliver(thing))
+
+    def cut_off(self, *names):
+        """Resets all connections of these copies, until the next call."""
+        self._cut_off = names
+        for name, transport in self._transports:
+            if name in names:
+                self._loop.call_soon_threadsafe(transport.abort)
+
+    async def _accept(self, request):
+        name = request.match_info["name"]
+        if name in self._cut_off:
+            request.transport.abort()
+            return self.web.Response()
+        self._transports.append((name, request.transport))
+        return await self.handle(request)
 
     def respond(self, value, status=200):
         # discord.py does not accept a `charset`.
@@ -71,6 +87,8 @@ runpy.run_path(sys.argv[2])
 
     def __init__(self, testbed):
         pytest.importorskip("discord")
+        # With this code, the gateway refuses a login.
+        self.close_code = None
         super().__init__(testbed)
 
     def start(self, name, env):
@@ -109,6 +127,9 @@ runpy.run_path(sys.argv[2])
         try:
             async for frame in socket:
                 if frame.json()["op"] == self.IDENTIFY:
+                    if self.close_code:
+                        await socket.close(code=self.close_code)
+                        break
                     session = {"session_id": name, "resume_gateway_url": str(request.url)}
                     await self._dispatch(
                         socket, "READY", session | {"user": self.BOT, "guilds": []}
@@ -174,7 +195,9 @@ class Telegram(StandIn):
             return self._ok(self._updates)
         response = self.connected[name] = asyncio.Future()
         try:
-            return await response
+            return await asyncio.wait_for(response, params["timeout"])
+        except TimeoutError:
+            return self._ok([])
         finally:
             if self.connected.get(name) is response:
                 del self.connected[name]

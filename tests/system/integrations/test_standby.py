@@ -14,6 +14,9 @@ from .stand_ins import Discord, Telegram
 pytestmark = pytest.mark.integrations
 
 LEASE = 10
+# In seconds. Pauses that double from two seconds would last until long after its end.
+OUTAGE = 150
+DISALLOWED_INTENTS = 4014
 
 
 class Copies:
@@ -82,6 +85,30 @@ def test_standby_takes_over_with_the_data(testbed, stand_in):
     copies.expect_one_answer()
     # A copy that has lost the hold can take it again.
     copies.expect_move(signal.SIGTERM)
+
+
+@pytest.mark.parametrize("stand_in", [Discord, Telegram])
+def test_copy_that_has_lost_its_service_gives_up_the_hold(testbed, stand_in):
+    service = stand_in(testbed)
+    copies = Copies(testbed, service)
+    copies.expect_one_answer()
+    service.cut_off("first")
+    until(lambda: "second" in service.connected, 30)
+
+    service.cut_off("first", "second")
+    time.sleep(OUTAGE)
+    service.cut_off("second")
+    until(lambda: "first" in service.connected, 30)
+    service.cut_off()
+    copies.expect_one_answer()
+
+
+def test_discord_bot_without_its_intent_exits(testbed):
+    service = Discord(testbed)
+    service.close_code = DISALLOWED_INTENTS
+    service.start("first", {})
+    assert testbed.processes["first"].wait(TIMEOUT) == 1
+    assert "privileged intents" in testbed.log("first")
 
 
 def test_discord_bot_with_a_wrong_token_exits(testbed):
