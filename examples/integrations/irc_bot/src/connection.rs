@@ -13,6 +13,8 @@ use crate::log;
 use crate::registration::Registration;
 use crate::settings::Settings;
 
+/// The time for the name lookup, the TCP connection and the TLS handshake together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
 /// The bot sends this many commands at once, and then one in each interval, as most servers allow.
@@ -153,7 +155,8 @@ impl Worker {
 
     /// Runs one connection. Returns `Ok` after `QUIT`, and otherwise the cause of its end.
     async fn serve(&mut self, settings: &Settings) -> io::Result<()> {
-        let mut link = Link::connect(settings).await?;
+        let link = timeout(CONNECT_TIMEOUT, Link::connect(settings)).await;
+        let mut link = link.map_err(|_| io::Error::other("the server does not answer"))??;
         let (mut registration, commands) = Registration::start(settings);
         link.send(commands).await?;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use irc_proto::CapSubCommand::{ACK, END, NAK, REQ};
-use irc_proto::{Command, Response};
+use irc_proto::{ChannelExt, Command, Response};
 use tokio::time::Instant;
 
 use crate::log;
@@ -73,7 +73,11 @@ impl<'a> Registration<'a> {
             Command::Response(ERR_PASSWDMISMATCH, _) => {
                 return Err("the server has rejected `server_password`");
             }
-            Command::Response(ERR_NICKNAMEINUSE | ERR_ERRONEOUSNICKNAME, _) => {
+            // After a netsplit, a server can hold back a nickname or a channel with 437.
+            Command::Response(
+                ERR_NICKNAMEINUSE | ERR_ERRONEOUSNICKNAME | ERR_UNAVAILRESOURCE,
+                arguments,
+            ) if !arguments.get(1).is_some_and(|name| name.is_channel_name()) => {
                 let nick = self.alternative_nicks.next();
                 let nick = nick.ok_or("the nickname and its alternatives are taken")?;
                 vec![Command::NICK(nick)]

@@ -21,13 +21,17 @@ struct Bot {
 
 impl Bot {
     fn start(more_settings: &str) -> Self {
+        Self::start_with_tls(false, more_settings)
+    }
+
+    fn start_with_tls(tls: bool, more_settings: &str) -> Self {
         let (dir, listener) = (
             TempDir::new().unwrap(),
             TcpListener::bind("127.0.0.1:0").unwrap(),
         );
         let port = listener.local_addr().unwrap().port();
         let settings = format!(
-            "server = '127.0.0.1'\nport = {port}\ntls = false\nnickname = 'teabot'\n\
+            "server = '127.0.0.1'\nport = {port}\ntls = {tls}\nnickname = 'teabot'\n\
              channels = ['#tea', '#milk']\nlisten = '127.0.0.1:0'\n{more_settings}"
         );
         let file = dir.path().join("irc_bot.toml");
@@ -271,6 +275,31 @@ fn refused_channel_is_reported_and_joined_after_the_login() {
         refusal.unwrap(),
         "Cannot join #milk: You need an account to join"
     );
+}
+
+#[test]
+fn unavailable_nickname_is_replaced_and_unavailable_channel_reported() {
+    let mut bot = Bot::start(OWNERS);
+    let mut server = bot.accept();
+    server.expect("USER teabot");
+    server.send(":server 437 * teabot :Nick/channel is temporarily unavailable");
+    assert_eq!(server.expect("NICK"), "NICK teabot_");
+
+    server.send(":server 001 teabot_ :Welcome");
+    server.send(":server 437 teabot_ #tea :Nick/channel is temporarily unavailable");
+    server.send("PING :next");
+    assert_eq!(server.expect(""), "PONG next");
+    assert!(bot.log().any(|line| line.starts_with("Cannot join #tea")));
+}
+
+#[test]
+fn server_that_is_silent_in_the_tls_handshake_is_given_up() {
+    let mut bot = Bot::start_with_tls(true, OWNERS);
+    let mut server = bot.accept();
+    // This fails after `TIMEOUT`, unless the bot closes the connection.
+    std::io::copy(&mut server.0, &mut std::io::sink()).unwrap();
+    let line = bot.first_log_line();
+    assert!(line.ends_with("the server does not answer; reconnecting in 5 s"));
 }
 
 #[test]

@@ -216,8 +216,9 @@ impl<'a> Network<'a> {
                 | Response::ERR_NOSUCHCHANNEL,
                 [_, channel, reason],
             ) => self.handle_refused_join(channel, reason),
-            // Most servers use this numeric for "you need an account", also to refuse a message.
-            (Response::ERR_NOCHANMODES, [_, channel, reason])
+            // Most servers use the first for "you need an account", also to refuse a message. The
+            // second can refuse a nickname too.
+            (Response::ERR_NOCHANMODES | Response::ERR_UNAVAILRESOURCE, [_, channel, reason])
                 if channel.is_channel_name()
                     && !self.channels.contains_key(&self.fold(channel)) =>
             {
