@@ -15,11 +15,38 @@ pytestmark = pytest.mark.integrations
 
 # This adds the mode `j`, which has an argument when it is set.
 JOIN_FLOOD = '<module name="joinflood">'
-# This adds the prefix `a`, whose argument is a nickname.
-ADMIN = (
-    '<module name="customprefix"><customprefix name="admin" letter="a" prefix="&amp;"'
-    ' rank="40000" ranktoset="30000" ranktounset="30000">'
+# This adds the ranks `a` and `q` above `o`, and lets an operator give them.
+RANKS = (
+    '<module name="customprefix">'
+    '<customprefix name="admin" letter="a" prefix="&amp;" rank="40000" ranktoset="30000">'
+    '<customprefix name="founder" letter="q" prefix="~" rank="50000" ranktoset="30000">'
 )
+# Without this, the server's lists show only the highest rank of a user.
+MULTI_PREFIX = '<module name="cap"><module name="namesx">'
+
+FOURTEEN_MASKS = " ".join(f"*!*@{number}.example" for number in range(14))
+# Successive changes, and whether bob then has one of `q`, `a` and `o`. He starts with all three.
+RANK_CHANGES = [
+    ("-q bob", True),
+    ("-a bob", True),
+    ("-o bob", False),
+    ("+a bob", True),
+    ("-a bob", False),
+    ("+qo bob bob", True),
+    ("-o bob", True),
+    ("-q bob", False),
+    ("+avo al bob al", False),
+    ("+lo 50 bob", True),
+    ("-avo al bob al", True),
+    ("-lo bob", False),
+    ("+jo 9:1 bob", True),
+    ("+j-o+a 8:1 bob bob", True),
+    ("-a bob", False),
+    (f"+{14 * 'b'}o {FOURTEEN_MASKS} bob", True),
+    ("+j-v+v-o 7:1 ann ann bob", False),
+    ("+aoo al al bob", True),
+    ("-aoo al al bob", False),
+]
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)
@@ -39,46 +66,41 @@ def test_network_name_at_the_end_of_a_full_line_is_the_same_for_all(testbed, kin
     assert len(server.ann.answers("!karma tea")) == 1
 
 
+@pytest.mark.parametrize("multi_prefix", ["", MULTI_PREFIX], ids=["highest", "multi-prefix"])
 @pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
-def test_trust_follows_the_operator_mode_among_others(testbed, kind):
-    server = InspIrcd(testbed, more=JOIN_FLOOD + ADMIN)
-    ann = server.ann
+def test_trust_follows_the_servers_ranks(testbed, kind, multi_prefix):
+    server = InspIrcd(testbed, more=JOIN_FLOOD + RANKS + multi_prefix)
+    ann, bob = server.ann, server.user("bob")
+    server.user("al")
+    ann.run(f"MODE {CHANNEL} +vqao ann bob bob bob")
     options = {"more": {"abuse.flood.command": False}} if kind == "limnoria" else {}
     getattr(server, kind)("bot", **options)
     server.await_bots("bot")
-    masks = " ".join(f"*!*@{number}.example" for number in range(14))
 
-    changes = [("+lo 50", True), ("-lo", False), ("+jo 9:1", True), ("+j-o 8:1", False)]
-    changes += [(f"+{14 * 'b'}o {masks}", True), ("+j-v+v-o 7:1 ann ann", False)]
-    changes += [("+aoo al al", True), ("-aoo al al", False)]
-    bob = server.user("bob")
-    server.user("al")
-    ann.run(f"MODE {CHANNEL} +v ann")
-    for number, (modes, is_trusted) in enumerate(changes):
+    wrong = []
+    for number, (modes, is_trusted) in enumerate(RANK_CHANGES):
         ann.ask("bot", f"!learn tea{number} = hot", f"tea{number}")
-        ann.run(f"MODE {CHANNEL} {modes} bob")
+        since = len(bob.lines)
+        ann.run(f"MODE {CHANNEL} {modes}")
+        bob.expect(since, command="MODE")
         time.sleep(QUIET_PERIOD)
-        since = bob.say(CHANNEL, f"!lock tea{number}")
+        bob.say(CHANNEL, f"!lock tea{number}")
         bob.say(CHANNEL, f"!what tea{number}")
         bob.expect(since, "hot", nick="bot")
-        assert bool(bob.find(since, "Locked", nick="bot")) == is_trusted, modes
+        if bool(bob.find(since, "Locked", nick="bot")) != is_trusted:
+            wrong.append(modes)
+    assert not wrong
 
 
-@pytest.mark.parametrize("modes", ["+a bob", "+ao bob bob"])
-def test_former_admin_is_trusted_only_as_an_operator(testbed, modes):
-    server = InspIrcd(testbed, more=ADMIN)
-    ann, bob = server.ann, server.user("bob")
-    ann.run(f"MODE {CHANNEL} {modes}")
-    server.irc_bot("bot")
+@pytest.mark.parametrize("kind", KINDS)
+def test_bot_that_is_made_admin_and_operator_sets_bans(testbed, kind):
+    server, voters = InspIrcd(testbed, more=RANKS), Voters(testbed)
+    getattr(server, kind)("bot", bans="apply")
     server.await_bots("bot")
-    ann.ask("bot", "!learn tea = hot", "tea")
-
-    ann.run(f"MODE {CHANNEL} -a bob")
+    server.ann.run(f"MODE {CHANNEL} +ao bot bot")
     time.sleep(QUIET_PERIOD)
-    since = bob.say(CHANNEL, "!lock tea")
-    bob.say(CHANNEL, "!what tea")
-    bob.expect(since, "hot", nick="bot")
-    assert bool(bob.find(since, "Locked", nick="bot")) == ("o" in modes.split()[0])
+    voters.ban("*!*@spam.example")
+    server.ann.expect(contains="*!*@spam.example", nick="bot", command="MODE")
 
 
 @pytest.mark.parametrize("kind", KINDS)

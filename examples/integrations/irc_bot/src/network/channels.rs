@@ -182,6 +182,7 @@ impl Network<'_> {
         let mut words = words.iter();
         let modes = words.next().map_or("", String::as_str);
         let mut sign = '+';
+        let mut has_demoted = false;
         for mode in modes.chars() {
             if matches!(mode, '+' | '-') {
                 sign = mode;
@@ -189,20 +190,25 @@ impl Network<'_> {
                 && let Some(argument) = words.next()
             {
                 match (sign, mode) {
-                    ('+', 'o') => _ = channel.operators.insert(self.fold(argument)),
-                    ('-', 'o') => _ = channel.operators.remove(&self.fold(argument)),
-                    // A list of names shows only the highest rank, so the server must say whether
-                    // a former admin or founder is still an operator.
-                    ('-', 'a' | 'q') if self.prefix.contains(mode) => {
+                    // Admins and founders count as operators. On some servers, `q` is a list.
+                    ('+', 'o' | 'a' | 'q') if self.prefix.contains(mode) => {
+                        channel.operators.insert(self.fold(argument));
+                    }
+                    ('-', 'o' | 'a' | 'q') if self.prefix.contains(mode) => {
                         channel.operators.remove(&self.fold(argument));
-                        let names = Command::NAMES(Some(channel.name.clone()), None);
-                        self.connection.send_in_background(names);
+                        has_demoted = true;
                     }
                     ('+', 'b') => self.add_ban(channel, argument, setter),
                     ('-', 'b') => _ = channel.bans.remove(&self.fold(argument)),
                     _ => {}
                 }
             }
+        }
+
+        // A list of names shows only the highest rank, so the server must say who has another.
+        if has_demoted && self.prefix.contains(['a', 'q']) {
+            let names = Command::NAMES(Some(channel.name.clone()), None);
+            self.connection.send_in_background(names);
         }
     }
 
