@@ -197,7 +197,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
 
         // Karma.
         ("karma", []) => Ok(Command::Karma(None)),
-        ("karma", _) => Ok(Command::Karma(Some(key(text)?))),
+        ("karma", _) => Ok(Command::Karma(Some(key(mentioned(text).unwrap_or(text))?))),
 
         // Bans.
         ("bans", _) => Ok(Command::Bans(text.into())),
@@ -271,15 +271,36 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
         .and_then(|name| name.strip_suffix(')'))
     {
         Some(words) => words,
+        // A client adds a space to a nickname that it completes.
+        None if mentioned(name).is_some() => name,
         None if name.contains(char::is_whitespace) => return None,
         None => name,
     };
+    let name = mentioned(name).unwrap_or(name);
     if !name.contains(char::is_alphanumeric) {
         return None;
     }
 
     let key = name.parse().ok()?;
     Some(Command::AddKarma { key, amount })
+}
+
+/// Returns the user in a mention such as `@bob`, or in a completed nickname such as `bob:` or
+/// `bob,`. The `@` of a Matrix id such as `@bob:example.org` is a part of it.
+fn mentioned(text: &str) -> Option<&str> {
+    let text = text.trim_end();
+    let completed = text.strip_suffix([':', ',']);
+    let name = completed.unwrap_or(text);
+    if name.contains(char::is_whitespace) || !name.contains(char::is_alphanumeric) {
+        return None;
+    }
+
+    match name.strip_prefix('@') {
+        Some(id) if id.contains(':') => Some(name),
+        Some(nick) => Some(nick),
+        // No nickname has a colon, unlike `:tea:` or `std::`.
+        None => completed.filter(|nick| !nick.contains(':')),
+    }
 }
 
 /// Parses a key. One that contains ` = ` needs double quotes in `learn`, so the other commands
@@ -450,7 +471,15 @@ mod tests {
                 })
             );
         }
-        for text in ["I use c++", "++", "<--", "i++;"] {
+        for text in [
+            "I use c++",
+            "++",
+            "<--",
+            "i++;",
+            "bob: c++",
+            "bob ++",
+            "@++",
+        ] {
             assert_eq!(karma_change(text), None, "{text}");
         }
     }

@@ -10,10 +10,12 @@ use interbot::UnixMillis;
 use interbot::api::Error;
 
 use super::Chat;
+use super::spelling::with_other_apostrophe;
 use crate::bans::{BanRequest, Scope, require_membership};
 use crate::case::fold;
 use crate::commands::{Command, Reply, ReplyStyle, TypedScope, describe, help};
 use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key};
+use crate::mask::Mask;
 use crate::message::Message;
 use crate::{invalid, text};
 
@@ -185,7 +187,12 @@ async fn alias(
 
 async fn search(facts: &Facts, query: &str) -> Result<String, Error> {
     // One extra result shows whether the list is complete.
-    let found = facts.search(query, MAX_LISTED + 1).await?;
+    let mut found = facts.search(query, MAX_LISTED + 1).await?;
+    if found.is_empty()
+        && let Some(other) = with_other_apostrophe(query)
+    {
+        found = facts.search(&other, MAX_LISTED + 1).await?;
+    }
     let keys: Vec<_> = found
         .iter()
         .take(MAX_LISTED)
@@ -300,8 +307,18 @@ async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Err
         None => message.is_confidential() || ban.scope.channel.is_none(),
     });
 
+    // A part such as `eve` is completed with wildcards, and is then no user that a ban could match.
+    let user = query.parse().map(|mask: Mask| mask.completed());
     let query = fold(query);
-    bans.retain(|ban| fold(&ban.subject()).contains(&query) || fold(ban.reason()).contains(&query));
+    let spellings = [Some(query.clone()), with_other_apostrophe(&query)];
+    let has_query = |text: &str| spellings.iter().flatten().any(|it| fold(text).contains(it));
+    let matches_user = |mask: &Mask| {
+        user.as_ref()
+            .is_ok_and(|it| mask.matches(it.as_str(), mapping))
+    };
+    bans.retain(|ban| {
+        has_query(&ban.subject()) || has_query(ban.reason()) || matches_user(&ban.mask)
+    });
     if bans.is_empty() {
         let text = match total {
             _ if !query.is_empty() => "No shared ban matches that.",

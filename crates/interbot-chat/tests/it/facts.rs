@@ -334,6 +334,66 @@ fn revert_spares_imported_facts_and_sees_through_two_nicknames() {
 }
 
 #[test]
+fn mention_or_completed_nickname_has_the_karma_of_its_user() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot"]).await;
+        let votes = ["bob++", "@bob++", "bob:++", "bob,++", "bob: ++", "@bob ++"];
+        for (vote, score) in votes.into_iter().zip(1..) {
+            let expected = format!("`bob` now has karma {score}.");
+            assert_eq!(say(&sim, &bots, "ann", vote).await, [expected]);
+            let refusal = "You cannot change your own karma.";
+            assert_eq!(say(&sim, &bots, "Bob", vote).await, [refusal]);
+        }
+
+        for (line, answer) in [
+            ("!karma @bob", "`bob` has karma 6."),
+            ("!karma bob: ", "`bob` has karma 6."),
+            ("@bob:tea.org++", "`@bob:tea.org` now has karma 1."),
+            ("@bob:tea.org: ++", "`@bob:tea.org` now has karma 2."),
+            (":tea:++", "`:tea:` now has karma 1."),
+            ("!karma @", "`@` has karma 0."),
+        ] {
+            assert_eq!(say(&sim, &bots, "ann", line).await, [answer]);
+        }
+    });
+}
+
+#[test]
+fn key_is_found_with_the_other_apostrophe() {
+    for (stored, typed) in [("don't", "don’t"), ("don’t", "don't")] {
+        Sim::run(1, async |sim| {
+            let [bot] = community(&sim, ["teabot"]).await;
+            bot.command(&format!("learn {stored} = just ask")).await;
+            bot.command(&format!("{stored}++")).await;
+
+            for (line, answer) in [
+                ("what KEY", "KEY = just ask"),
+                ("search KEY", "Found `KEY`."),
+                ("alias ask = KEY", "alias of `KEY`."),
+                ("lock KEY", "Locked `KEY`."),
+                ("learn KEY = spam", "`KEY` is locked."),
+                ("unlock KEY", "Unlocked `KEY`."),
+                ("forget KEY", "Forgot `KEY`."),
+                ("history KEY", "just ask"),
+                ("undo KEY", "Restored `KEY`"),
+                ("KEY++", "`KEY` now has karma 2."),
+                ("karma KEY", "`KEY` has karma 2."),
+            ] {
+                let actual = bot.command(&line.replace("KEY", typed)).await;
+                assert_contains(actual, &answer.replace("KEY", stored));
+            }
+
+            // If both spellings exist, each keeps its own text.
+            let facts = Facts::new(&bot.bot);
+            let key = typed.parse().unwrap();
+            facts.learn(&key, "other", "ann").await.unwrap();
+            assert_contains(bot.command(&format!("what {typed}")).await, "other");
+            assert_contains(bot.command(&format!("what {stored}")).await, "just ask");
+        });
+    }
+}
+
+#[test]
 fn karma_counts_once_per_message_and_survives_a_partition() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
