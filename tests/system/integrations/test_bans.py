@@ -9,7 +9,7 @@ from interbot.types import ChatBanRequest, ChatConfig
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .irc import CHANNEL, KINDS, PASSWORD, InspIrcd
+from .irc import CHANNEL, KINDS, PASSWORD, InspIrcd, PartyLine
 from .test_notices import start_bouncer, with_password
 
 pytestmark = pytest.mark.integrations
@@ -204,11 +204,7 @@ def test_full_ban_list_is_reported_and_filled_when_there_is_room(testbed, server
 def test_extbans_and_short_masks_are_set_and_removed(testbed, kind):
     server, voters = InspIrcd(testbed), Voters(testbed)
     settings = {
-        "eggdrop": f"""
-            set interbot(protected) ann=R:ann
-            bind msg n expire expire
-            proc expire {{args}} {{ pushmode {CHANNEL} -b R:Troll }}
-        """,
+        "eggdrop": "set interbot(protected) ann=R:ann",
         "limnoria": {"plugins.Interbot.protected": "ann=R:ann"},
     }
     ann, masks = server.ann, ["R:Troll", "m:loud.example", "eve@spam.example"]
@@ -216,15 +212,70 @@ def test_extbans_and_short_masks_are_set_and_removed(testbed, kind):
         voters.ban(mask)
     start_as_operator(server, kind, more=settings[kind])
     until(lambda: ann.bans() == {"R:Troll", "m:*!*@loud.example", "*!eve@spam.example"})
-    if kind == "eggdrop":
-        # This is what eggdrop does after `ban-time`.
-        time.sleep(3)
-        since = ann.say("bot", "expire")
-        ann.expect(since, "+b", command="MODE")
-        assert "R:Troll" in ann.bans()
     for mask in masks:
         voters.unban(mask)
     until(lambda: not ann.bans())
+
+
+@pytest.mark.parametrize("setting", ["ignore", "apply"])
+def test_eggdrop_expires_only_the_operators_bans(testbed, setting):
+    server, voters = InspIrcd(testbed), Voters(testbed)
+    # The default of 120 minutes is shortened.
+    script = f"""
+        set interbot(protected) ann=R:ann
+        channel set {CHANNEL} ban-time 1
+        bind msg n record record
+        proc record {{args}} {{ newchanban {CHANNEL} *!*@recorded.example ann spam 1 }}
+    """
+    server.eggdrop("bot", bans=setting, more=script)
+    server.await_bots("bot")
+    voters.ban("*!*@ended.example")
+    voters.unban("*!*@ended.example")
+
+    # Ann stands in for another member. These are more bans than fit into one line of eggdrop's.
+    ann = server.ann
+    shared = {"*!*@recorded.example", "*!*@Short.example", "m:*!*@loud.example"}
+    for mask in "*!*@ended.example", *shared, "*!*@own.example":
+        ann.run(f"MODE {CHANNEL} +b {mask}")
+    for mask in "*!*@recorded.example", "short.example", "m:loud.example", "R:Troll":
+        voters.ban(mask)
+    if setting == "apply":
+        shared.add("R:Troll")
+    since = ann.say("bot", "record")
+    ann.run(f"MODE {CHANNEL} +o bot")
+
+    until(lambda: ann.bans() == shared, 3 * 60)
+    time.sleep(60 + QUIET_PERIOD)
+    changes = " ".join(line.text for line in ann.find(since, "-b", command="MODE"))
+    assert ann.bans() == shared
+    assert not [mask for mask in shared if mask in changes]
+
+    # The owner can still lift them.
+    party_line = PartyLine(testbed, "bot")
+    for mask in shared:
+        party_line.ask(f".-ban {mask} {CHANNEL}", "Removed ban")
+    until(lambda: not ann.bans())
+    time.sleep(QUIET_PERIOD)
+    assert not ann.bans()
+
+
+def test_limnoria_keeps_its_bans_while_its_owner_has_not_identified(testbed, server):
+    # Limnoria's wizard creates such an owner.
+    dora = "user 2\n  name dora\n  hashed False\n  password oolong\n  capability owner\n\n"
+    ann, voters = server.ann, Voters(testbed)
+    kept, ended = "*!*@kept.example", "*!*@ended.example"
+    voters.ban(kept)
+    voters.ban(ended)
+    start_as_operator(server, "limnoria", more_users=dora)
+    server.user("dora").ask("bot", "identify dora oolong", "succeeded")
+    until(lambda: ann.bans() == {kept, ended})
+
+    testbed.kill("bot")
+    start_as_operator(server, "limnoria", more_users=dora)
+    time.sleep(QUIET_PERIOD)
+    voters.unban(ended)
+    until(lambda: ended not in ann.bans())
+    assert ann.bans() == {kept}
 
 
 @pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])

@@ -71,20 +71,27 @@ def test_operators_stored_ban_outlasts_a_shared_ban_of_the_same_mask(testbed, se
     assert ann.ask("bot", "records", "by ann") == "by ann until 0, by interbot until 0"
 
 
-def test_shared_ban_is_set_again_when_the_operators_record_ends(testbed, server):
-    ann, voters, mask = server.ann, Voters(testbed), "*!*@spam.example"
+def test_shared_ban_stays_when_the_operators_record_expires(testbed, server):
+    ann, voters = server.ann, Voters(testbed)
+    mask, own = "*!*@spam.example", "*!*@own.example"
     stored = f"""
         utimer 1 {{ newchanban {CHANNEL} {mask} ann spam 0 }}
         bind msg n expire expire
-        proc expire {{args}} {{ killchanban {CHANNEL} {mask} }}
+        proc expire {{args}} {{
+            foreach mask {{{mask} {own}}} {{ newchanban {CHANNEL} $mask ann spam 1 }}
+        }}
     """
     start_as_operator(server, "eggdrop", more=stored)
     voters.ban(mask)
     until(lambda: ann.bans() == {mask})
     time.sleep(3)
+
+    # Both records expire after a minute, which eggdrop notices within another.
     since = ann.say("bot", "expire")
-    ann.expect(since, "-b", command="MODE")
-    until(lambda: ann.bans() == {mask})
+    ann.run(f"MODE {CHANNEL} +b {own}")
+    until(lambda: ann.find(since, "-b", command="MODE"), 3 * 60)
+    time.sleep(QUIET_PERIOD)
+    assert [line.text for line in ann.find(since, "-b", command="MODE")] == [f"-b {own}"]
 
 
 def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):

@@ -11,9 +11,10 @@
 //! others stem from a community that the bot has moved from, or their endorsements have yet to
 //! arrive. The other bots in the channel would take their removal for an operator's.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Ban, Lift};
+use super::{Ban, Lift, Objection};
+use crate::case::CaseMapping;
 use crate::config::{Channel, Config};
 use crate::mask::Mask;
 use crate::message::{ChannelBan, Event};
@@ -44,7 +45,7 @@ pub(crate) struct BanList {
 struct Changes {
     /// The masks to remove: those that this bot has set, and that no longer apply here.
     obsolete: VecDeque<Mask>,
-    /// The keys of the wanted bans that are neither listed nor lifted, newest first.
+    /// The keys of the wanted bans that are verified, and neither listed nor lifted, newest first.
     missing: VecDeque<String>,
 }
 
@@ -53,6 +54,9 @@ struct Wanted {
     ban: ChannelBan,
     /// The position among all shared bans, which are ordered by age. A newer ban has a higher rank.
     rank: usize,
+    /// `false` while the bot cannot check the ban against its owners and itself, as after a restart
+    /// that has made it forget their hosts. It then neither sets nor removes the ban.
+    is_verified: bool,
     /// The lifts that would exempt this channel from the bans of the mask, and are not in effect.
     /// If there are none, an operator has removed the mask, and it is not set again.
     possible_lifts: Vec<Lift>,
@@ -187,7 +191,7 @@ impl BanList {
 
         for (rank, ban) in bans.iter().enumerate() {
             let applies_here = ban.active
-                && ban.objection.is_none()
+                && matches!(ban.objection, None | Some(Objection::Unverifiable))
                 && ban
                     .scope
                     .includes_channel(&self.channel.name, config.case_mapping);
@@ -210,6 +214,7 @@ impl BanList {
                 .or_insert(Wanted {
                     ban: new,
                     rank,
+                    is_verified: ban.objection.is_none(),
                     possible_lifts: Vec::new(),
                 });
             wanted.ban.expires_at = match (wanted.ban.expires_at, ban.expires_at) {
@@ -227,6 +232,21 @@ impl BanList {
             }
         }
         self.changes = self.compare();
+    }
+
+    /// Returns the listed masks that any member may have set for those `bans` that are active.
+    pub(crate) fn shared_masks(&self, bans: &[Ban], mapping: CaseMapping) -> Vec<Mask> {
+        use Objection::{OtherNetwork, TooBroad, UnknownExtban};
+
+        // All bots on this network have these objections. The others are only this bot's.
+        let keys: BTreeSet<&str> = bans
+            .iter()
+            .filter(|ban| !matches!(ban.objection, Some(TooBroad | UnknownExtban | OtherNetwork)))
+            .filter(|ban| ban.active && ban.scope.includes_channel(&self.channel.name, mapping))
+            .map(|ban| ban.mask.canonical())
+            .collect();
+        let listed = keys.into_iter().filter_map(|key| self.listed.get(key));
+        listed.map(|it| it.mask.clone()).collect()
     }
 
     /// Returns the number of bans that do not fit, once for each time that the list fills up.
@@ -298,8 +318,9 @@ impl BanList {
             .filter(|(key, _)| !self.wanted.contains_key(*key));
 
         let mut missing = Vec::from_iter(&self.wanted);
-        missing
-            .retain(|(key, it)| !self.listed.contains_key(*key) && !it.possible_lifts.is_empty());
+        missing.retain(|(key, it)| {
+            it.is_verified && !self.listed.contains_key(*key) && !it.possible_lifts.is_empty()
+        });
         missing.sort_by_key(|(_, it)| std::cmp::Reverse(it.rank));
         Changes {
             obsolete: obsolete.map(|(_, it)| it.mask.clone()).collect(),

@@ -185,6 +185,13 @@ fn register_bans(methods: &mut Methods) {
         let chat = chat(&session, &params.network)?;
         chat.bans().await
     });
+    methods.add(
+        "chat.shared_masks",
+        |session, params: ChatSharedMasks| async move {
+            let chat = chat(&session, &params.network)?;
+            chat.shared_masks(&params.channel).await
+        },
+    );
     methods.add("chat.ban", |session, params: ChatAddBan| async move {
         let chat = chat(&session, &params.network)?;
         chat.ban(params.ban).await
@@ -632,6 +639,13 @@ parameters! {
 
     /// Lists all bans that a member has endorsed, oldest first.
     ChatListBans in session {}
+
+    /// Lists the masks in a channel's reported ban list that are active shared bans, whoever has
+    /// set them. A bot that removes old bans by itself must spare these.
+    ChatSharedMasks in session {
+        /// The name of the channel.
+        channel: String,
+    }
 
     /// Endorses a ban. It fails if the mask is malformed, or matches nearly all users, an owner or
     /// this bot. It also fails for an extban such as `$~a` or `$j:#channel`, whose users cannot be
