@@ -32,6 +32,7 @@
 //!
 //! [proptest]: https://docs.rs/proptest
 
+use alloc::vec::Vec;
 use core::fmt::Debug;
 
 use proptest::prelude::*;
@@ -40,11 +41,18 @@ use serde::de::DeserializeOwned;
 use super::app::{Fault, SCRIPT_VARIABLE, Script, ScriptAction, ScriptStep};
 use super::host::FaultPoint;
 
-/// The maximum number of steps in a generated script.
+/// The maximum number of operations and faults that are drawn for a script.
 const MAX_STEPS: usize = 30;
+/// How long a bot stays off before it [returns alone](lone_return).
+const ABSENCE_MS: u16 = 60_000;
+/// How long it is then alone. `Bot::ready` waits for the others for 10 seconds.
+const SOLITUDE_MS: u16 = 30_000;
 
-/// Generates scripts of up to 30 steps for `bots` bots. Three in five steps are drawn from
+/// Generates scripts of up to 30 operations and faults for `bots` bots. Three in five are drawn from
 /// `operation`, and the others from [`recoverable_fault`].
+///
+/// Half of the restarts become several steps, which let a bot act on old data: it stays off for a
+/// minute, and then runs for 30 seconds while all others are off.
 ///
 /// If the environment variable `INTERBOT_SCRIPT` is set, the strategy yields only the script in it.
 /// The last line of a [`SimFailure`](super::SimFailure) sets that variable.
@@ -95,6 +103,12 @@ where
         bot,
         action,
     });
+    let step = (step, any::<bool>()).prop_map(move |(step, returns_alone)| match step.action {
+        ScriptAction::Fault(Fault::Restart) if returns_alone => {
+            lone_return(step.after_ms, step.bot, bots)
+        }
+        _ => alloc::vec![step],
+    });
     let steps = proptest::collection::vec(step, 1..=MAX_STEPS);
 
     // Proptest tries to delete steps first, and simplifies the remaining ones afterwards. That can
@@ -109,9 +123,35 @@ where
             seed: seed.into(),
             steps: (steps.into_iter().zip(is_kept))
                 .filter_map(|(step, is_kept)| is_kept.then_some(step))
+                .flatten()
                 .collect(),
         })
         .boxed()
+}
+
+/// Returns the steps in which `bot` misses what the others do, and then runs alone with its old
+/// data. Independent faults hardly ever add up to that, because each operation restarts its bot.
+fn lone_return<Op>(after_ms: u16, bot: u8, bots: u8) -> Vec<ScriptStep<Op>> {
+    let others: Vec<u8> = (0..bots).filter(|other| *other != bot).collect();
+    let phases = [
+        (after_ms, &[bot][..], Fault::Stop),
+        (ABSENCE_MS, &others, Fault::Stop),
+        (0, &[bot], Fault::Restart),
+        (SOLITUDE_MS, &others, Fault::Restart),
+    ];
+
+    let mut steps = Vec::new();
+    for (mut after_ms, bots, fault) in phases {
+        for &bot in bots {
+            steps.push(ScriptStep {
+                // Only the first bot of a phase waits.
+                after_ms: core::mem::take(&mut after_ms),
+                bot,
+                action: ScriptAction::Fault(fault),
+            });
+        }
+    }
+    steps
 }
 
 /// Generates the faults that every confirmed write must survive: partitions, crashes, restarts,
