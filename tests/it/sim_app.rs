@@ -233,6 +233,35 @@ fn failure_shows_location_timeline_and_replay_command() {
 }
 
 #[test]
+fn timeline_folds_repeated_reads_and_keeps_the_writes() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let map = ann.map::<bool>("keys");
+        for key in ["tea", "milk"] {
+            put(&ann, key).await.unwrap();
+            for _ in 0..300 {
+                map.get("tea").await.unwrap();
+                sim.sleep(SECOND).await;
+            }
+        }
+        let timeline = sim.timeline();
+        assert_eq!(timeline.matches("get key=").count(), 2, "{timeline}");
+        assert_eq!(timeline.matches("(300 times, until").count(), 2);
+        assert!(!timeline.contains("omitted"), "{timeline}");
+
+        // These reads differ, so the older ones are omitted.
+        for number in 0..300 {
+            map.get(&number.to_string()).await.unwrap();
+        }
+        let timeline = sim.timeline();
+        assert_eq!(timeline.lines().count(), 201);
+        for text in [r#"put key="tea""#, r#"put key="milk""#, r#"get key="299""#] {
+            assert!(timeline.contains(text), "{timeline}");
+        }
+    });
+}
+
+#[test]
 fn panic_in_handler_fails_run_unless_taken() {
     let test = async |sim: &Sim| {
         let ann = sim.create("ann").await;

@@ -16,8 +16,43 @@ use crate::time::Instant;
 
 /// The number of lines that the timeline keeps.
 const MAX_LINES: usize = 200;
+/// This many of the latest lines are kept whatever their [`Kind`].
+const RECENT_LINES: usize = 50;
 /// Longer texts are truncated to this many characters.
 const MAX_TEXT_CHARS: usize = 160;
+
+/// What a line is about. A full timeline drops the lowest kind first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    /// A request that changes nothing, or its response.
+    Read,
+    /// Any other request or response, or an event.
+    Activity,
+    /// A write to the shared data, a fault, or a note of the test.
+    Cause,
+}
+
+impl Kind {
+    const fn of(request: &Request) -> Self {
+        use Request as R;
+        match request {
+            R::Put(_) | R::PutBatch(_) | R::Delete(_) | R::Increment(_) => Self::Cause,
+            R::Append(_) | R::RemoveRecord(_) | R::PurgeHistory(_) => Self::Cause,
+
+            R::Get(_) | R::Scan(_) | R::Count(_) | R::History(_) | R::ScanPast(_) => Self::Read,
+            R::GetCounter(_) | R::ScanCounters(_) | R::TopCounters(_) => Self::Read,
+            R::GetRecord(_) | R::ScanRecords(_) | R::RandomRecord(_) => Self::Read,
+            R::CountRecords(_) | R::GetEndorsed(_) | R::ScanEndorsed(_) => Self::Read,
+            R::ListNamespaces(_) | R::CompareData(_) | R::GetClaimWinner(_) => Self::Read,
+            R::Ready(_) | R::GetStatus(_) | R::GetMetrics(_) | R::ListPeers(_) => Self::Read,
+            R::ListMembers(_) | R::GetMember(_) | R::GetHealth(_) | R::GetRules(_) => Self::Read,
+            R::ListProposals(_) | R::GetProposal(_) | R::CheckProposal(_) => Self::Read,
+            R::ListInvitations(_) | R::ListJoinRequests(_) | R::GetProof(_) => Self::Read,
+
+            _ => Self::Activity,
+        }
+    }
+}
 
 struct Line {
     at: Instant,
@@ -25,6 +60,40 @@ struct Line {
     bot: String,
     /// The name of the bot that has caused an event.
     from: Option<String>,
+    kind: Kind,
+    text: String,
+    /// For the response to a read, the text of its request.
+    read: Option<String>,
+    /// How often that read has had this response in all, and when last, if it was repeated.
+    repeated: Option<(usize, Instant)>,
+}
+
+impl Line {
+    fn new(at: Instant, bot: &str, kind: Kind, text: impl fmt::Display) -> Self {
+        Self {
+            at,
+            bot: bot.into(),
+            from: None,
+            kind,
+            text: truncate(text),
+            read: None,
+            repeated: None,
+        }
+    }
+
+    fn full_text(&self) -> String {
+        let text = self.text.trim_end();
+        match self.repeated {
+            Some((count, last)) => format!("{text} ({count} times, until {:.3} s)", seconds(last)),
+            None => text.into(),
+        }
+    }
+}
+
+/// What the timeline shows of a request.
+pub(super) struct Description {
+    method: &'static str,
+    kind: Kind,
     text: String,
 }
 
@@ -32,37 +101,41 @@ struct Line {
 pub(super) struct Journal {
     lines: VecDeque<Line>,
     dropped_lines: usize,
-    /// The methods of the unanswered requests that have a line, by bot name and request id.
-    open_requests: BTreeMap<(String, RequestId), &'static str>,
+    /// The unanswered requests that have a line, by bot name and request id.
+    open_requests: BTreeMap<(String, RequestId), Description>,
     /// The seed and the JSON form of the latest script that was played.
     pub(super) script: Option<(u64, String)>,
 }
 
 impl Journal {
+    /// Adds a line about a fault, or a note of the test.
     pub(super) fn add(&mut self, at: Instant, bot: &str, text: impl fmt::Display) {
-        let mut text = text.to_string();
-        if let Some((end, _)) = text.char_indices().nth(MAX_TEXT_CHARS) {
-            text.replace_range(end.., "...");
-        }
-        if self.lines.len() == MAX_LINES {
-            self.lines.pop_front();
-            self.dropped_lines += 1;
-        }
-        self.lines.push_back(Line {
-            at,
-            bot: bot.into(),
-            from: None,
-            text,
-        });
+        self.push(Line::new(at, bot, Kind::Cause, text));
     }
 
-    /// Returns the method and the parameters of `request`, or `None` if it would only be noise.
-    pub(super) fn describe_request(request: &Request) -> Option<(&'static str, String)> {
+    fn push(&mut self, line: Line) {
+        if self.lines.len() == MAX_LINES {
+            // Of several lines of the lowest kind, this finds the oldest.
+            let older = 0..MAX_LINES - RECENT_LINES;
+            let least = older.min_by_key(|&index| self.lines[index].kind);
+            self.lines.remove(least.unwrap_or(0));
+            self.dropped_lines += 1;
+        }
+        self.lines.push_back(line);
+    }
+
+    /// Returns `None` if `request` would only be noise.
+    pub(super) fn describe_request(request: &Request) -> Option<Description> {
         let is_noise = matches!(
             request,
             Request::Sleep(_) | Request::GetTime(_) | Request::Cancel(_)
         );
-        (!is_noise).then(|| (request.name(), compact(request, Some("params"))))
+        let method = request.name();
+        (!is_noise).then(|| Description {
+            method,
+            kind: Kind::of(request),
+            text: truncate(format!("{method} {}", compact(request, Some("params")))),
+        })
     }
 
     pub(super) fn add_request(
@@ -70,11 +143,11 @@ impl Journal {
         at: Instant,
         bot: &str,
         id: RequestId,
-        description: Option<(&'static str, String)>,
+        description: Option<Description>,
     ) {
-        if let Some((method, params)) = description {
-            self.add(at, bot, format_args!("{method} {params}"));
-            self.open_requests.insert((bot.into(), id), method);
+        if let Some(request) = description {
+            self.push(Line::new(at, bot, request.kind, &request.text));
+            self.open_requests.insert((bot.into(), id), request);
         }
     }
 
@@ -85,24 +158,55 @@ impl Journal {
         id: RequestId,
         result: &Result<Response, Error>,
     ) {
-        let Some(method) = self.open_requests.remove(&(bot.into(), id)) else {
+        let Some(request) = self.open_requests.remove(&(bot.into(), id)) else {
             return;
         };
         let outcome = match result {
             Ok(response) => format!("ok {}", compact(response, Some("result"))),
             Err(error) => format!("failed: {error:?}"),
         };
-        self.add(at, bot, format_args!("{method} -> {outcome}"));
+        let text = format!("{} -> {outcome}", request.method);
+        let mut line = Line::new(at, bot, request.kind, text);
+        line.read = (request.kind == Kind::Read).then_some(request.text);
+        if !self.fold(&line) {
+            self.push(line);
+        }
+    }
+
+    /// If `response` only repeats what its read has returned the last time, counts it there,
+    /// removes the line of its request, and returns `true`.
+    ///
+    /// The first read after a [cause](Kind::Cause) always keeps its lines: that it has *not* seen a
+    /// write may be the fault.
+    fn fold(&mut self, response: &Line) -> bool {
+        let Some(request) = &response.read else {
+            return false;
+        };
+        let newest_first = self.lines.iter_mut().rev();
+        let previous = newest_first
+            .take_while(|line| line.kind != Kind::Cause)
+            .find(|line| line.bot == response.bot && line.read == response.read);
+        let Some(previous) = previous.filter(|line| line.text == response.text) else {
+            return false;
+        };
+        let count = previous.repeated.map_or(1, |(count, _)| count);
+        previous.repeated = Some((count + 1, response.at));
+
+        let is_request = |line: &Line| line.bot == response.bot && line.text == *request;
+        if let Some(index) = self.lines.iter().rposition(is_request) {
+            self.lines.remove(index);
+        }
+        true
     }
 
     pub(super) fn add_event(&mut self, at: Instant, bot: &str, event: &Event) {
         if *event == Event::Ended {
             return;
         }
-        self.add(at, bot, format_args!("event {}", compact(event, None)));
-        if let Some(line) = self.lines.back_mut() {
-            line.from = origin(event).map(|from| from.name.clone());
-        }
+        let text = format!("event {}", compact(event, None));
+        let mut line = Line::new(at, bot, Kind::Activity, text);
+        line.from = origin(event).map(|from| from.name.clone());
+        self.push(line);
     }
 
     /// Forgets the unanswered requests of a bot that restarts, because request ids start again.
@@ -119,16 +223,20 @@ impl Journal {
     pub(super) fn timeline(&self) -> String {
         let mut out = String::new();
         if self.dropped_lines > 0 {
-            out = format!("({} earlier lines omitted)\n", self.dropped_lines);
+            out = format!(
+                "({} older lines omitted, reads first)\n",
+                self.dropped_lines
+            );
         }
         let names = self.lines.iter().map(|line| line.bot.chars().count());
         let width = names.max().unwrap_or(0);
-        for Line { at, bot, text, .. } in &self.lines {
+        for line in &self.lines {
+            let at = seconds(line.at);
             let _ = writeln!(
                 out,
-                "{:>9.3} s  {bot:width$}  {}",
-                seconds(*at),
-                text.trim_end()
+                "{at:>9.3} s  {:width$}  {}",
+                line.bot,
+                line.full_text()
             );
         }
         out
@@ -158,11 +266,19 @@ impl Journal {
                 // A line about the network has no bot, and spans all lanes.
                 (_, None) => format!("Note over B0,B{}", names.len().saturating_sub(1)),
             };
-            let text = escape(line.text.trim_end());
+            let text = escape(&line.full_text());
             let _ = writeln!(out, "    {shape}: {:.3} s {text}", seconds(line.at));
         }
         out
     }
+}
+
+fn truncate(text: impl fmt::Display) -> String {
+    let mut text = text.to_string();
+    if let Some((end, _)) = text.char_indices().nth(MAX_TEXT_CHARS) {
+        text.replace_range(end.., "...");
+    }
+    text
 }
 
 /// Returns the member whose action an event reports.

@@ -162,8 +162,11 @@ impl Sim {
         world.note(Some(index), text);
     }
 
-    /// Returns the latest 200 requests, responses, events and faults, one per line, with their
-    /// virtual times. Requests for the time and for timers are left out.
+    /// Returns the requests, responses, events and faults, one per line, with their virtual times.
+    /// Requests for the time and for timers are left out. A read that is repeated with the same
+    /// result appears once with a count, and again after each write, fault or note.
+    ///
+    /// Beyond 200 lines, older ones are omitted: first reads, and last writes, faults and notes.
     #[must_use]
     pub fn timeline(&self) -> String {
         self.world().journal.timeline()
