@@ -1,27 +1,19 @@
-//! `!tell NICK TEXT` and `!remind SECONDS TEXT`, for several bots in the same channels.
+//! `!tell NICK TEXT` and `!remind SECONDS TEXT`, for several bots.
 //!
-//! Each note is stored once and delivered once. It can be delivered twice, but is not lost, during
-//! a partition, if a bot goes down or is suspended in the middle of either step, or if a bot
-//! returns with old data while the one that delivered stays off for longer than the patience: ten
-//! minutes after a start, and 30 seconds after a suspension.
+//! Each note is stored once, and delivered once by a bot that is in its channel. It is not lost, but
+//! can be stored twice during a partition or if a bot goes down just then, and delivered twice in
+//! the cases that [`Chat::say_once`] lists. It stays in every member's history for 30 days.
 //!
-//! While any member is off, a bot delivers nothing in its first ten minutes, and waits 30 seconds
-//! before each later delivery. A delivered note stays in every member's history for 30 days.
-//!
-//! The bot's program opens a `Chat` and sends the lines of its events. It spawns [`Notes::run`] at
-//! the start, and [`Notes::on_message`] for every message, as `cargo test --test notes` does.
+//! The bot's program opens a `Chat` with `Config::ping`, and reports its channels and lines. It
+//! spawns [`Notes::run`] at the start, and [`Notes::on_message`] for every message, as
+//! `cargo test --test notes` does.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use interbot::prelude::*;
 use interbot_chat::{Chat, Message};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// How long a bot waits for absent members after its start, before it delivers without them.
-const START_PATIENCE: Duration = Duration::from_secs(600);
-/// How long it waits for them before each delivery.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Notes for users who never return would otherwise fill the bots' quotas.
 const LIFETIME: Duration = Duration::from_hours(90 * 24);
 
@@ -34,36 +26,25 @@ struct Note {
     due: Option<u64>,
 }
 
-pub struct Notes<S> {
+pub struct Notes {
     bot: Bot,
     chat: Chat,
     log: Log<Note>,
-    send: S,
-    start_patience: Duration,
-    has_caught_up: AtomicBool,
 }
 
-impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
-    /// `send(channel, text)` must return `true` only when the line has left the bot.
-    /// `Chat::announce` will not do, because a crash loses its queue.
-    pub fn new(bot: &Bot, chat: &Chat, send: S) -> Self {
+impl Notes {
+    pub fn new(bot: &Bot, chat: &Chat) -> Self {
         let network = chat.config().network.to_lowercase();
         Self {
             bot: bot.clone(),
             chat: chat.clone(),
             log: bot.log("notes").scope(&network),
-            send,
-            start_patience: START_PATIENCE,
-            has_caught_up: AtomicBool::new(false),
         }
     }
 
-    /// Delivers notes until the bot stops.
+    /// Delivers reminders until the bot stops.
     pub async fn run(&self) -> Result<(), Error> {
         self.bot.ready().await?;
-        self.catch_up(self.start_patience).await?;
-        self.has_caught_up.store(true, Ordering::Relaxed);
-
         loop {
             let now = self.bot.now().await?.wall.0;
             let is_due = |note: &Note| note.due.is_some_and(|due| due <= now);
@@ -118,39 +99,15 @@ impl<S: Fn(String, String) -> F, F: Future<Output = bool>> Notes<S> {
     }
 
     async fn deliver(&self, is_due: impl Fn(&Note) -> bool) -> Result<(), Error> {
-        if !self.has_caught_up.load(Ordering::Relaxed) {
-            return Ok(());
-        }
         let mut records = self.log.scan().collect_valid().await?;
         records.retain(|record| is_due(&record.value));
-        if !records.is_empty() {
-            self.catch_up(PATIENCE).await?;
-        }
         for record in records {
-            let Some(claim) = self.bot.claim("notes", &record.id, 5 * SECOND).await?.won() else {
-                continue;
-            };
-            // Read the note again, because an earlier holder may have removed it. Send it first, so
-            // that a crash does not lose it. If that fails, dropping the claim lets others try.
-            if self.log.get(&record.id).await?.is_some()
-                && (self.send)(record.value.channel, record.value.text).await
-            {
-                self.log.remove(&record.id).await?;
-                claim.done().await?;
+            let note = &record.value;
+            let key = format!("note {}", record.id);
+            if self.chat.say_once(&note.channel, &key, &note.text).await? {
+                // A reader may not remove the note, and leaves that to the others.
+                let _ = self.log.remove(&record.id).await;
             }
-        }
-        Ok(())
-    }
-
-    /// Waits until all members have confirmed this bot's data, which may still have notes that were
-    /// delivered while it was off or suspended. `ready` takes only ten seconds if the bot is alone.
-    async fn catch_up(&self, patience: Duration) -> Result<(), Error> {
-        // Count the attempts, because a deadline could pass during a suspension.
-        for _ in 0..patience.as_secs() {
-            if self.bot.request(api::CompareData::new()).await?.is_empty() {
-                break;
-            }
-            self.bot.sleep(SECOND).await?;
         }
         Ok(())
     }

@@ -5,36 +5,73 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use interbot::sim::{Fault, FaultPoint, Script, Sim, strategies};
-use interbot_chat::Config;
+use interbot_chat::{Channel, Config, Event};
 use proptest::prelude::*;
+use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
 
 /// What the bots have done. Each event has the last word of its line, which identifies a note.
 #[derive(Clone, Default)]
-struct Events(Rc<RefCell<Vec<(&'static str, String)>>>);
+struct Events {
+    list: Rc<RefCell<Vec<(&'static str, String)>>>,
+    /// The name of the bot that has last sent each note.
+    senders: Rc<RefCell<BTreeMap<String, String>>>,
+}
 
 impl Events {
     fn add(&self, event: &'static str, line: &str) {
-        self.0.borrow_mut().push((event, last_word(line).into()));
+        self.list.borrow_mut().push((event, last_word(line).into()));
     }
 
     fn count(&self, event: &'static str, line: &str) -> usize {
         let wanted = (event, last_word(line).to_owned());
-        self.0.borrow().iter().filter(|it| **it == wanted).count()
+        self.list
+            .borrow()
+            .iter()
+            .filter(|it| **it == wanted)
+            .count()
+    }
+
+    /// Plays the chat server for one bot.
+    async fn serve(self, sim: Sim, bot: Bot, chat: Chat, mut output: interbot_chat::Events) {
+        while let Some(event) = output.next().await {
+            match event {
+                Event::Say(line) => {
+                    self.send(&sim, &bot, &line.text).await;
+                    chat.handle_sent(line.receipt.expect("`ping` is set"));
+                }
+                Event::Ping { token } => chat.handle_pong(&token),
+                _ => {}
+            }
+        }
     }
 
     /// Takes a second, so that faults also strike in the middle of a delivery.
-    async fn send(self, sim: Sim, bot: Bot, text: String) -> bool {
+    async fn send(&self, sim: &Sim, bot: &Bot, line: &str) {
         sim.sleep(SECOND).await;
-        self.add("sent", &text);
-        sim.spawn(&bot.clone(), self.finish(bot, text));
-        true
+        let Ok(status) = bot.status().await else {
+            return;
+        };
+        self.add("sent", line);
+        // The session asks the server for a confirmation a second later.
+        sim.spawn(bot, self.clone().finish(bot.clone(), line.into(), SECOND));
+
+        // After its first minute, a bot does not wait for one that is off or still connecting.
+        let note = last_word(line).to_owned();
+        let previous = self.senders.borrow_mut().insert(note, status.bot.name);
+        if let Some(previous) = previous {
+            let previous = sim.bot(&previous).status().await;
+            let is_away = previous.map_or(true, |it| it.uptime_ms < 10_000);
+            if is_away && status.uptime_ms >= 60_000 {
+                self.add("uninformed", line);
+            }
+        }
     }
 
     /// A step is finished once its bot has stayed up for long enough to tell the others.
-    async fn finish(self, bot: Bot, line: String) {
-        if bot.sleep(SECOND / 10).await.is_ok() {
+    async fn finish(self, bot: Bot, line: String, delay: Duration) {
+        if bot.sleep(delay + SECOND / 10).await.is_ok() {
             self.add("finished", &line);
         }
     }
@@ -44,8 +81,27 @@ fn last_word(line: &str) -> &str {
     line.rsplit(' ').next().unwrap_or(line)
 }
 
+/// Delivers reminders with a claim alone, which is not stored. The tests must find that fault.
+async fn run_naively(notes: &Notes, sim: &Sim, events: &Events) -> Result<(), Error> {
+    let Notes { bot, log, .. } = notes;
+    bot.ready().await?;
+    loop {
+        let now = bot.now().await?.wall.0;
+        for record in log.scan().collect_valid().await? {
+            if record.value.due.is_some_and(|due| due <= now)
+                && let Some(claim) = bot.claim("notes", &record.id, 5 * SECOND).await?.won()
+                && log.get(&record.id).await?.is_some()
+            {
+                events.send(sim, bot, &record.value.text).await;
+                log.remove(&record.id).await?;
+                claim.done().await?;
+            }
+        }
+        bot.sleep(5 * SECOND).await?;
+    }
+}
+
 /// Plays `script`, and checks that no note is lost and, unless `may_repeat`, that none is repeated.
-/// A naive bot does not wait for the others when it starts.
 async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bool) {
     sim.community(["ann", "cat", "dan"]).await;
     let events = Events::default();
@@ -54,18 +110,24 @@ async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bo
     let shared = (sim.clone(), events.clone(), plugins.clone());
     sim.on_start(move |bot| {
         let (sim, events, plugins) = shared.clone();
-        let (chat, mut output) = Chat::open(&bot, Config::new("irc", "teabot")).expect("valid");
-        sim.spawn(&bot, async move { while output.next().await.is_some() {} });
+        let mut config = Config::new("irc", "teabot");
+        config.ping = true;
+        let (chat, output) = Chat::open(&bot, config).expect("valid");
+        chat.update_channel(Channel::new("#tea"));
+        let server = events
+            .clone()
+            .serve(sim.clone(), bot.clone(), chat.clone(), output);
+        sim.spawn(&bot, server);
 
-        let sender = bot.clone();
-        let send = move |_channel, text| events.clone().send(sim.clone(), sender.clone(), text);
-        let mut notes = Notes::new(&bot, &chat, send);
-        if is_naive {
-            notes.start_patience = Duration::ZERO;
-        }
-        let notes = Rc::new(notes);
+        let notes = Rc::new(Notes::new(&bot, &chat));
         plugins.borrow_mut().insert(bot.id(), notes.clone());
-        async move { notes.run().await }
+        async move {
+            if is_naive {
+                run_naively(&notes, &sim, &events).await
+            } else {
+                notes.run().await
+            }
+        }
     });
 
     let shared = events.clone();
@@ -77,14 +139,14 @@ async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bo
             // A user who floods is ignored, so each command has a sender of its own.
             let message = Message::in_channel("#tea", last_word(&line), &line);
             let has_stored = notes.on_message(message).await?;
-            events.finish(bot, line).await;
+            events.finish(bot, line, Duration::ZERO).await;
             Ok::<_, Error>(has_stored)
         }
     };
     let played = sim.play_in_channel(script, 20 * SECOND, hear.clone()).await;
 
     // All reminders become due, and then Bob speaks once more.
-    sim.sleep(120 * SECOND + PATIENCE).await;
+    sim.sleep(150 * SECOND).await;
     assert_eq!(hear(sim.bot("ann"), "I am bob".into()).await, Ok(false));
 
     for runs in played.iter().filter(|it| it[0].operation.starts_with('!')) {
@@ -96,7 +158,8 @@ async fn check(sim: Sim, script: &Script<String>, may_repeat: bool, is_naive: bo
 
         // Each bot that goes down in the middle of storing or sending can cause one repetition.
         let interrupted = heard + sent - finished;
-        assert!(may_repeat || sent <= 1 + interrupted, "repeated: {line}");
+        let allowed = 1 + interrupted + events.count("uninformed", line);
+        assert!(may_repeat || sent <= allowed, "repeated: {line}");
         assert!(
             may_repeat || sent + interrupted > 0 || heard == 0,
             "ignored: {line}"
@@ -136,8 +199,29 @@ fn only_a_naive_bot_repeats_a_reminder() {
         })
     };
     play(false).unwrap();
-    let cause = play(true).unwrap_err().cause;
-    assert!(cause.ends_with("repeated: !remind 60 tea"), "{cause}");
+    let failure = play(true).unwrap_err();
+    assert!(
+        failure.cause.ends_with("repeated: !remind 60 tea"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn generated_scripts_expose_a_naive_bot() {
+    let config = ProptestConfig {
+        failure_persistence: None,
+        max_shrink_iters: 0,
+        ..ProptestConfig::with_cases(32)
+    };
+    let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let scripts = strategies::script_with_faults(3, line(), outage());
+    let result = TestRunner::new_with_rng(config, rng).run(&scripts, |script| {
+        Ok(Sim::try_run(script.seed, async |sim| {
+            check(sim, &script, false, true).await
+        })?)
+    });
+    let report = result.unwrap_err().to_string();
+    assert!(report.contains("repeated: !remind"), "{report}");
 }
 
 fn replay(json: &str) {
@@ -165,7 +249,7 @@ fn command_without_a_recipient_or_a_text_is_ignored() {
     Sim::run(1, async |sim| {
         let [bot] = sim.community(["ann"]).await;
         let (chat, _output) = Chat::open(&bot, Config::new("irc", "teabot")).unwrap();
-        let notes = Notes::new(&bot, &chat, |_, _| async { true });
+        let notes = Notes::new(&bot, &chat);
         for line in ["!tell bob ", "!tell bob  ", "!tell  bob hi", "!remind 5 "] {
             let message = Message::in_channel("#tea", "eve", line);
             assert_eq!(notes.on_message(message).await, Ok(false), "{line:?}");

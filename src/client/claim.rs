@@ -152,7 +152,7 @@ impl ClaimGuard {
     /// Later claims of it fail for 10 minutes, provided that this bot keeps running and can be
     /// reached. Claims are not stored, so once this bot has restarted, any bot that has restarted
     /// too or has missed the report can win the task again. Record in the shared data what must
-    /// not be repeated, as the repository's `examples/notes` does.
+    /// not be repeated, as `Chat::say_once` of the `interbot-chat` crate does.
     ///
     /// # Errors
     ///

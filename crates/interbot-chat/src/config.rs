@@ -75,7 +75,8 @@ json_types! {
         pub call_offers: bool,
         /// `true` if the integration carries out `ping` events, and reports its joins, pongs, sent,
         /// throttled and refused lines, and disconnections. Set it on IRC: otherwise a muted bot
-        /// silences the others, and a channel's replayed history is executed. Defaults to `false`.
+        /// silences the others, and a channel's replayed history is executed. `say_once` needs it
+        /// on any network. Defaults to `false`.
         #[serde(default)]
         pub ping: bool,
         /// The channels that have factoids and karma of their own, or `*` for all. Other channels

@@ -21,6 +21,8 @@ const CHANNEL: &str = "#Tea[\\~]Ä";
 /// The group of the channel's tasks. Only ASCII letters are lowered, and IRC's mapping of `[]\~` to
 /// `{}|^` applies only to the channel.
 const GROUP: &str = "chat tea[net] #tea{|^}Ä";
+/// A key for `say_once`, which is used exactly as given.
+const ITEM: &str = "Feed Ä/1";
 /// Replaces the times of writing, which depend on the simulation.
 const TIME: u64 = 1_700_000_000_000;
 /// When the bans that expire do so, in Unix milliseconds: in 2096, long after the simulation ends.
@@ -42,6 +44,7 @@ impl Community {
         // With a threshold of 1, either member can activate a ban alone.
         let mut config = Config::new(NETWORK, "TeaBot");
         (config.call_offers, config.limits.ban_threshold) = (true, 1);
+        config.ping = true;
         let offer = |name: &str| Offer {
             name: name.into(),
             refusal: None,
@@ -64,7 +67,15 @@ impl Community {
                         session.handle_result(&nick, &text);
                         session.handle_return(&nick);
                     }
-                    Event::Say(line) => lines.lock().unwrap().push(line.text),
+                    Event::Say(line) => {
+                        session.handle_sent(line.receipt.unwrap());
+                        lines.lock().unwrap().push(line.text);
+                    }
+                    Event::Verdict {
+                        receipt: Some(receipt),
+                        ..
+                    } => session.handle_sent(receipt),
+                    Event::Ping { token } => session.handle_pong(&token),
                     _ => {}
                 }
             }
@@ -197,6 +208,13 @@ fn task_names_match_vectors() {
             .await;
         cases.push(json!({ "kind": "bans", "bans": bans, "tasks": [task] }));
 
+        // A line that is said once is named by its marker.
+        assert_eq!(chat.say_once(CHANNEL, ITEM, "news").await, Ok(true));
+        let marker = &blake3::hash(format!("{GROUP}\n{ITEM}").as_bytes()).to_hex()[..32];
+        let key = community.won(format!("answer said {marker}")).await;
+        let task = json!({ "stage": "answer", "key": key });
+        cases.push(json!({ "kind": "said", "key": ITEM, "marker": marker, "tasks": [task] }));
+
         let all = json!({ "network": NETWORK, "channel": CHANNEL, "group": GROUP, "cases": cases });
         vectors::check("tasks.json", &all);
     });
@@ -227,6 +245,8 @@ fn key(text: &str) -> Key {
 /// already recorded its nickname.
 async fn write_samples(community: &Community) {
     let (chat, bot) = (&community.chat, community.chat.bot());
+
+    assert_eq!(chat.say_once(CHANNEL, ITEM, "news").await, Ok(true));
 
     // Common factoids: a locked one, an alias that finds it only by case folding, and a forgotten
     // one.
@@ -289,9 +309,10 @@ async fn stored_entries(bot: &Bot) -> Value {
         "chat-bans",
         "chat-ban-exemptions",
         "chat-nicks",
+        "chat-said",
     ] {
         let scan = match name {
-            "chat-facts" => bot.map::<Value>(name).scan(""),
+            "chat-facts" | "chat-said" => bot.map::<Value>(name).scan(""),
             _ => bot.per_author::<Value>(name).scan(""),
         };
         for mut entry in scan.collect_valid().await.unwrap() {
@@ -334,12 +355,13 @@ async fn store_entries(community: &Community, all: &Value) {
         "chat-facts",
         "chat-karma",
         "chat-nicks",
+        "chat-said",
         "chat-bans",
         "chat-ban-exemptions",
     ] {
         for (key, value) in all[name].as_object().unwrap() {
             let written = match name {
-                "chat-facts" => peer.map(name).put(key, value).await,
+                "chat-facts" | "chat-said" => peer.map(name).put(key, value).await,
                 "chat-karma" => peer
                     .counter(name)
                     .add(key, value.as_i64().unwrap())
@@ -382,6 +404,9 @@ async fn read_samples(community: &Community) {
         format!("Troll in {CHANNEL} on {NETWORK}")
     );
     assert_eq!(ban("spam").lifts.len(), 1);
+
+    assert_eq!(chat.say_once(CHANNEL, ITEM, "news").await, Ok(true));
+    assert!(!community.said.lock().unwrap().concat().contains("news"));
 
     // The first sender has the nickname that the peer has recorded, so it counts as a bot, and only
     // Bob gets an answer. U+200B marks the session's own lines.

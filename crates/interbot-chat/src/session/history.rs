@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::delivery::LINE_TOKEN_PREFIX;
 use super::{Chat, State};
 use crate::message::{Event, Message};
 use crate::text::fold_channel;
@@ -40,9 +41,10 @@ impl History {
 impl Chat {
     /// Reports that the bot has just joined a channel. Some servers then replay its last lines, so
     /// its messages are ignored until the server has answered the next [`Event::Ping`], or that is
-    /// 30 seconds old. Does nothing unless [`Config::ping`](crate::Config::ping) is set.
+    /// 30 seconds old. That needs [`Config::ping`](crate::Config::ping).
     pub fn handle_join(&self, channel: &str) {
         let state = &mut *self.state();
+        state.joined.insert(channel);
         if !state.config.ping {
             return;
         }
@@ -60,6 +62,8 @@ impl Chat {
         let number = token.strip_prefix(TOKEN_PREFIX).map(str::parse);
         if let Some(Ok(number)) = number {
             self.end_ping(&mut self.state(), number);
+        } else if let Some(Ok(receipt)) = token.strip_prefix(LINE_TOKEN_PREFIX).map(str::parse) {
+            self.state().delivery.confirm(receipt);
         }
     }
 

@@ -60,6 +60,16 @@ pub(super) struct Item {
     pub(super) claims: Vec<Claim>,
     /// The user whom the item answers. The users of one priority take turns, line by line.
     pub(super) sender: Option<VisitorId>,
+    /// `true` if the item is withdrawn when its claim is released, because it will be offered again.
+    pub(super) needs_claim: bool,
+}
+
+impl Item {
+    /// Returns `true` if another bot has taken the item over, for example after a partition, or may
+    /// do so.
+    fn is_withdrawn(&mut self) -> bool {
+        (self.needs_claim && self.claims.is_empty()) || !self.claims.iter_mut().all(Claim::is_held)
+    }
 }
 
 #[derive(Default)]
@@ -115,8 +125,7 @@ impl Outbox {
     fn pop(&mut self, priority: Priority) -> Option<Event> {
         let queue = &mut self.queues[priority as usize];
 
-        // Discard the items whose claims another bot has taken over, for example after a partition.
-        while !queue.front_mut()?.claims.iter_mut().all(Claim::is_held) {
+        while queue.front_mut()?.is_withdrawn() {
             queue.pop_front();
         }
 
@@ -275,6 +284,7 @@ impl Chat {
             Priority::Announcement,
             Item {
                 events,
+                needs_claim: claim.as_ref().is_some_and(Claim::needs_pong),
                 claims: claim.into_iter().collect(),
                 sender: None,
             },

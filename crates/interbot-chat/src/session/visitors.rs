@@ -17,6 +17,11 @@ pub(super) const COMMAND_RATE: Rate = Rate {
     burst: 10,
     interval: Duration::from_secs(3),
 };
+/// How often the log names a visitor who is flooding.
+const FLOOD_LOG_RATE: Rate = Rate {
+    burst: 1,
+    interval: Duration::from_secs(60),
+};
 /// All visitors together may do this many times as much as one.
 const COLLECTIVE_FACTOR: u32 = 10;
 const MAX_VISITORS: usize = 4_096;
@@ -53,6 +58,7 @@ impl VisitorId {
 #[derive(Default)]
 struct Usage {
     commands: Limiter,
+    flood_log: Limiter,
     /// Indexed by [`Cost`].
     daily: [Limiter; 3],
 }
@@ -87,6 +93,12 @@ impl Visitors {
             .or_default()
             .commands
             .try_acquire(now, COMMAND_RATE)
+    }
+
+    /// Returns `true` unless the log has recently said that the visitor is flooding.
+    pub(super) fn may_log_flood(&mut self, now: Duration, visitor: VisitorId) -> bool {
+        let usage = self.usage.get_mut(&visitor);
+        usage.is_some_and(|usage| usage.flood_log.try_acquire(now, FLOOD_LOG_RATE))
     }
 
     /// Counts all `costs` of an admitted command, or none and returns `false` if one is over a

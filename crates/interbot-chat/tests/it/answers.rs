@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use interbot::sim::Sim;
-use interbot_chat::{Chat, Facts, Karma, Message, Role};
+use interbot_chat::{Chat, Event, Facts, Karma, Message, Role};
 
 use crate::support::{
     CHANNEL, ChatBot, PASTE_TIME, broadcast, community, config, millis, paste, say, seconds,
@@ -243,7 +243,7 @@ fn flooding_visitor_is_ignored_and_delays_no_owner() {
         let times: Vec<_> = bot
             .events()
             .into_iter()
-            .skip(1)
+            .filter(|(_, event)| matches!(event, Event::Say(_)))
             .map(|(time, _)| time)
             .collect();
         assert!(
@@ -423,5 +423,25 @@ fn member_that_records_an_owners_nickname_does_not_block_the_owners_commands() {
         sim.settle().await;
         crate::support::assert_contains(teabot.command("remove mugbot").await, "mugbot");
         crate::support::assert_contains(teabot.command("members").await, "teabot");
+    });
+}
+
+#[test]
+fn flooding_visitor_is_logged_once() {
+    Sim::run(1, async |sim| {
+        let [ann] = community(&sim, ["ann"]).await;
+        sim.sleep(seconds(20)).await;
+        let mut claimed = 0;
+        for number in 0..30 {
+            let text = format!("!tell bob {number}");
+            let message = Message::in_channel(CHANNEL, "eve", &text);
+            claimed += usize::from(ann.chat.claim(message).await.unwrap().is_some());
+        }
+        assert_eq!(claimed, 10);
+
+        sim.sleep(seconds(1)).await;
+        let mut events = ann.events();
+        events.retain(|(_, it)| matches!(it, Event::Log { text } if text.contains("eve, who")));
+        assert_eq!(events.len(), 1);
     });
 }

@@ -11,5 +11,6 @@ mod once;
 mod owners;
 mod plugin;
 mod random;
+mod said;
 mod support;
 mod versions;

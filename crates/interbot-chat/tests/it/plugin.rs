@@ -23,6 +23,8 @@ pub(crate) enum Connection {
     Blocked,
     /// No line leaves the bot's queue, as when it is frozen.
     Stalled,
+    /// Lines leave the bot, but reach no server.
+    Dead,
 }
 
 pub(crate) struct IrcBot {
@@ -179,12 +181,16 @@ impl IrcBot {
             Connection::Muted => self.respond(|chat| chat.handle_refusal(CHANNEL)),
             Connection::Blocked => self.respond(|chat| chat.handle_refusal("ANN")),
             Connection::Stalled => return,
+            Connection::Dead => {}
         }
         self.chat.handle_sent(receipt);
     }
 
     fn respond(&self, response: impl FnOnce(Chat) + 'static) {
-        if self.connection.get() != Connection::Stalled {
+        if !matches!(
+            self.connection.get(),
+            Connection::Stalled | Connection::Dead
+        ) {
             let (sim, chat) = (self.sim.clone(), self.chat.clone());
             self.sim.spawn(&self.bot, async move {
                 sim.sleep(ROUND_TRIP).await;

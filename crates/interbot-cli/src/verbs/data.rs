@@ -21,7 +21,8 @@ use crate::session::Session;
 use crate::transfer::{ExportArgs, ImportArgs, ImportFactsArgs};
 
 /// The namespaces of the chat layer other than those of factoids, karma and bans.
-pub(super) const CHAT_INTERNAL_NAMESPACES: [&str; 2] = ["chat-nicks", "chat-ban-exemptions"];
+pub(super) const CHAT_INTERNAL_NAMESPACES: [&str; 3] =
+    ["chat-nicks", "chat-ban-exemptions", "chat-said"];
 
 #[derive(Subcommand)]
 pub(crate) enum DataVerb {

@@ -1,0 +1,114 @@
+//! Keeps a bot with old data from repeating what the others have done without it.
+//!
+//! Ann's and Bob's bots are off while Cat's delivers a reminder. Then all three start. Ann's and
+//! Bob's agree that the reminder is still due, so one confirmation proves nothing: a bot that has
+//! been away must hear from every member that can write. It waits only for a minute, because one of
+//! them may be off for months. From then on it receives each write as it is made, and the members
+//! that are off cannot add any.
+
+use std::time::Duration;
+
+use interbot::api::{self, Error, Member, MemberStatus, SyncPhase};
+
+use super::Chat;
+
+/// For this long after a start or a sleep, a bot waits for all members that can write.
+const RETURN_PERIOD: Duration = Duration::from_secs(60);
+/// How long it waits for a confirmation after that. A neighbour may have crashed unnoticed.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same while it is downloading, as after a partition.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(200);
+const TICK_INTERVAL: Duration = Duration::from_secs(5);
+/// A longer time between two ticks means that the host has slept.
+const MAX_TICK_GAP: Duration = Duration::from_secs(15);
+
+/// For how long the session has been running without interruption.
+#[derive(Default)]
+pub(super) struct Uptime {
+    since: Duration,
+    last_tick: Option<Duration>,
+    is_watched: bool,
+}
+
+impl Uptime {
+    /// Notes that the session is running at `now`, and returns since when it has been.
+    fn tick(&mut self, now: Duration) -> Duration {
+        let previous = self.last_tick.replace(now);
+        if previous.is_none_or(|previous| now > previous + MAX_TICK_GAP) {
+            self.since = now;
+        }
+        self.since
+    }
+}
+
+impl Chat {
+    /// Waits until this bot can be expected to know what the others have written. Call it before
+    /// acting on a record that another bot may have dealt with. [`say_once`](Self::say_once) does so
+    /// itself.
+    ///
+    /// In the first minute after the session has started or the host has slept, this waits until
+    /// all members that can write have confirmed this bot's data. After that minute one
+    /// confirmation suffices, and a bot without a link needs none. If its neighbours give none, it
+    /// goes ahead after 10 seconds, or after a minute while it is downloading. In a session that was
+    /// opened without [`Config::ping`](crate::Config::ping), the first call counts as its start.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped, or is not a member.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.watch_uptime();
+        let bot = self.bot();
+        let mut others = bot.members().await?;
+        others.retain(|member| member.id != bot.id());
+        let can_write = |member: &&Member| member.status != Some(MemberStatus::Reader);
+        let writers: Vec<_> = others.iter().filter(can_write).map(|it| it.id).collect();
+        if writers.is_empty() {
+            return Ok(());
+        }
+
+        bot.ready().await?;
+        let started_at = self.now().await?;
+        loop {
+            let unconfirmed = bot.request(api::CompareData::new()).await?;
+            let status = bot.status().await?;
+            // One stale member can confirm this bot while it is still fetching from another.
+            let is_synchronised = status.data.phase == SyncPhase::Synchronised;
+            let timeout = match status.data.phase {
+                SyncPhase::Fetching => DOWNLOAD_TIMEOUT,
+                _ => CONFIRMATION_TIMEOUT,
+            };
+
+            // A sleep during this loop starts the period anew.
+            let now = self.now().await?;
+            let period_end = self.state().uptime.tick(now) + RETURN_PERIOD;
+            let may_go_ahead = if now < period_end {
+                is_synchronised && unconfirmed.iter().all(|it| !writers.contains(&it.id))
+            } else {
+                (is_synchronised && unconfirmed.len() < others.len())
+                    || status.data.phase == SyncPhase::NoPeers
+                    || now >= started_at.max(period_end) + timeout
+            };
+            if may_go_ahead {
+                return Ok(());
+            }
+            bot.sleep(COMPARISON_INTERVAL).await?;
+        }
+    }
+
+    /// Starts to read the clock regularly, so that a gap reveals a sleep. Sessions that never catch
+    /// up are spared this, because it wakes them although they are idle.
+    pub(super) fn watch_uptime(&self) {
+        if std::mem::replace(&mut self.state().uptime.is_watched, true) {
+            return;
+        }
+        let chat = self.clone();
+        self.spawn(async move {
+            loop {
+                let now = chat.now().await?;
+                chat.state().uptime.tick(now);
+                chat.bot().sleep(TICK_INTERVAL).await?;
+            }
+        });
+    }
+}

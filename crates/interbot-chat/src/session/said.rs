@@ -1,0 +1,228 @@
+//! Says a line once, whichever bots offer it and however often they restart.
+//!
+//! A claim chooses among the running bots. It is not stored, so the lasting proof is a *marker* in
+//! the shared data. The winner sends the line, waits until the server has accepted it, writes the
+//! marker, and only then completes its claim. A failure in between can repeat the line, but cannot
+//! lose it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use interbot::api::{self, Error, MemberStatus};
+use interbot::client::Pending;
+
+use super::Chat;
+use super::claim::{CLAIM_TIMEOUT, Claim, Outcome, Stage, Task};
+use super::turns::TurnQueue;
+use crate::text::fold_channel;
+
+const NAMESPACE: &str = "chat-said";
+/// A marker lasts at least this long after its key was last offered.
+const MEMORY: Duration = Duration::from_hours(90 * 24);
+/// It is written to last 30 days longer, so that it needs renewing only once in that time.
+const MARKER_LIFETIME: Duration = Duration::from_hours(120 * 24);
+/// More than a marker takes of a bot's quota, in bytes.
+const MARKER_SIZE: u64 = 1_024;
+/// How long a bot offers no line to a channel in which one has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// The channels that the bot is in, by case-folded name.
+#[derive(Default)]
+pub(super) struct Joined(BTreeMap<String, JoinedChannel>);
+
+#[derive(Default)]
+struct JoinedChannel {
+    retry_at: Duration,
+    /// Keeps the lines in their order, and the bot from winning more than one at a time.
+    turns: TurnQueue,
+}
+
+impl Joined {
+    /// Also ends the delay after a failed line, because the bot's privileges may have changed.
+    pub(super) fn insert(&mut self, channel: &str) {
+        self.0.entry(fold_channel(channel)).or_default().retry_at = Duration::ZERO;
+    }
+
+    pub(super) fn remove(&mut self, channel: &str) {
+        self.0.remove(&fold_channel(channel));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn get(&mut self, channel: &str) -> Option<&mut JoinedChannel> {
+        self.0.get_mut(&fold_channel(channel))
+    }
+}
+
+/// One call of [`Chat::say_once`].
+struct Saying {
+    chat: Chat,
+    channel: String,
+    text: String,
+    /// The key of the marker.
+    marker: String,
+}
+
+impl Chat {
+    /// Says `text` in `channel`, unless some bot has done so under this `key`. Every bot calls this
+    /// with the same key, such as the id of a feed's item, and as often as it likes: a key that has
+    /// been said costs one local read. It is remembered for 90 days after the last call.
+    ///
+    /// Returns `true` if the server has accepted the text, from any bot and at any time. `false`
+    /// means that the caller should try again later: this bot is not in the channel, has failed
+    /// there within 30 seconds, cannot write to the shared data, or has waited 20 seconds for
+    /// another bot. It is in the channels that were reported to [`handle_join`](Self::handle_join)
+    /// or [`update_channel`](Self::update_channel) since its last disconnection.
+    ///
+    /// The bot first [catches up](Self::catch_up), which can take a minute after a start. The text
+    /// is sent like an [announcement](Self::announce), and followed by an
+    /// [`Event::Ping`](crate::Event::Ping), whose answer may take another minute. An empty text only
+    /// marks the key as said. Dropping the future withdraws the text only while earlier calls for
+    /// the channel are under way.
+    ///
+    /// A text can be repeated during a partition, if its bot or connection fails just after sending
+    /// it, or if all bots that know of it stay off.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::InvalidArgument`](api::ErrorKind::InvalidArgument) without
+    /// [`Config::ping`](crate::Config::ping), and another error if the session has ended or the bot
+    /// could not record what was said.
+    pub async fn say_once(&self, channel: &str, key: &str, text: &str) -> Result<bool, Error> {
+        if !self.state().config.ping {
+            let error = crate::invalid("this session cannot tell whether a line has arrived");
+            return Err(error.with_hint(
+                "set `ping` in its settings, and report sent lines, refusals and pongs",
+            ));
+        }
+
+        let subject = format!("{}\n{key}", self.group(channel));
+        let saying = Saying {
+            chat: self.clone(),
+            channel: channel.into(),
+            text: text.into(),
+            marker: blake3::hash(subject.as_bytes()).to_hex()[..32].into(),
+        };
+        if saying.is_said().await? {
+            return Ok(true);
+        }
+        let turn = match self.state().joined.get(channel) {
+            Some(joined) => joined.turns.request(),
+            None => return Ok(false),
+        };
+
+        // The session does the rest, so that a line is recorded even if its caller has given up.
+        let (sender, result) = oneshot::channel();
+        self.spawn(async move {
+            let _turn = turn.await;
+            if !sender.is_canceled() {
+                let _ = sender.send(saying.run().await);
+            }
+            Ok(())
+        });
+        result.await.unwrap_or_else(|_| Err(Error::stopped()))
+    }
+}
+
+impl Saying {
+    /// Each wait can be long, so the marker and the channel are checked again after it.
+    async fn run(&self) -> Result<bool, Error> {
+        if !self.can_speak().await? || !self.can_mark().await? {
+            return self.is_said().await;
+        }
+
+        self.chat.catch_up().await?;
+        if self.is_said().await? {
+            return Ok(true);
+        }
+        if !self.can_speak().await? {
+            return Ok(false);
+        }
+
+        match self.task().claim(Stage::Answer, CLAIM_TIMEOUT).await? {
+            Outcome::Won(claim) if claim.is_agreed() => self.speak(claim).await,
+            Outcome::Won(_) | Outcome::TimedOut => self.is_said().await,
+            Outcome::Done => {
+                // The winner's marker may never arrive, for example if its clock is wrong.
+                if !self.is_said().await? {
+                    self.mark().await?;
+                }
+                Ok(true)
+            }
+        }
+    }
+
+    async fn speak(&self, mut claim: Claim) -> Result<bool, Error> {
+        // An earlier holder may have failed between writing the marker and completing its claim.
+        if self.is_said().await? {
+            claim.complete();
+            return Ok(true);
+        }
+        if !self.can_speak().await? {
+            return Ok(false);
+        }
+
+        let accepted = claim.return_when_accepted();
+        self.chat
+            .queue_announcement(&self.channel, &self.text, Some(claim));
+        let Ok(claim) = accepted.await else {
+            let now = self.chat.now().await?;
+            if let Some(joined) = self.chat.state().joined.get(&self.channel) {
+                joined.retry_at = now + RETRY_DELAY;
+            }
+            return self.is_said().await;
+        };
+
+        // The line has been said even if the write fails, so no other bot may take over.
+        let marked = self.mark().await;
+        claim.complete();
+        marked.map(|()| true)
+    }
+
+    fn task(&self) -> Task {
+        let key = format!("said {}", self.marker);
+        self.chat.task_with_key(&self.channel, key)
+    }
+
+    async fn can_speak(&self) -> Result<bool, Error> {
+        let now = self.chat.now().await?;
+        let mut state = self.chat.state();
+        let joined = state.joined.get(&self.channel);
+        Ok(joined.is_some_and(|joined| joined.retry_at <= now))
+    }
+
+    /// A bot that cannot write the marker would repeat the line at every call.
+    async fn can_mark(&self) -> Result<bool, Error> {
+        let status = self.chat.bot().status().await?;
+        let quota = &status.quota;
+        let has_room =
+            quota.entries < quota.max_entries && quota.bytes + MARKER_SIZE < quota.max_bytes;
+        Ok(status.is_member && status.status != Some(MemberStatus::Reader) && has_room)
+    }
+
+    /// Returns `true` if the marker exists, and renews it if that is due.
+    async fn is_said(&self) -> Result<bool, Error> {
+        let bot = self.chat.bot();
+        let markers = bot.map::<serde_json::Value>(NAMESPACE);
+        let Some(entry) = markers.entry(&self.marker).await? else {
+            return Ok(false);
+        };
+
+        let needed_until = bot.now().await?.wall.0 + MEMORY.as_millis() as u64;
+        if entry.expires_at.is_some_and(|at| at.0 < needed_until) {
+            // This fails on a reader, which leaves the renewal to the others.
+            self.mark().detach();
+        }
+        Ok(true)
+    }
+
+    fn mark(&self) -> Pending<()> {
+        let value = api::Json::encode(&true).unwrap_or_default();
+        let write = api::Put::new(NAMESPACE, &self.marker, value);
+        let ttl_ms = MARKER_LIFETIME.as_millis() as u64;
+        self.chat.bot().request(write.with_ttl_ms(ttl_ms))
+    }
+}

@@ -1,0 +1,215 @@
+//! `Chat::say_once` loses no line, and repeats none, whoever is off, muted or elsewhere.
+
+use std::assert_matches;
+use std::rc::Rc;
+
+use futures_util::future::{join, join_all};
+use interbot::api::{self, ErrorKind, InvitedRole};
+use interbot::sim::{Fault, Sim};
+use interbot_chat::{Channel, Event};
+
+use crate::plugin::{Connection, IrcBot, irc_bots, said};
+use crate::support::{CHANNEL, DAY, assert_contains, community, millis, seconds};
+
+/// Returns bots that are in the channel, and past their first minute.
+async fn joined_bots<const N: usize>(sim: &Sim, names: [&str; N]) -> [Rc<IrcBot>; N] {
+    let bots = irc_bots(sim, names).await;
+    for bot in &bots {
+        bot.chat.handle_join(CHANNEL);
+    }
+    sim.sleep(seconds(60)).await;
+    bots
+}
+
+async fn restart(sim: &Sim, old: &IrcBot) -> Rc<IrcBot> {
+    let bot = IrcBot::open(sim, &sim.restart(&old.bot).await, &old.chat.config().nick);
+    bot.chat.handle_join(CHANNEL);
+    bot
+}
+
+async fn say(bot: &IrcBot, key: &str) -> bool {
+    bot.chat.say_once(CHANNEL, key, key).await.unwrap()
+}
+
+/// Lets each bot offer `key`, the first one a little earlier. Asserts that the channel gets it once,
+/// and returns the seconds until that.
+async fn assert_said_once(sim: &Sim, bots: &[Rc<IrcBot>], key: &str) -> u64 {
+    let start = sim.now();
+    for (index, bot) in (0..).zip(bots) {
+        let (sim, bot, key) = (sim.clone(), bot.clone(), key.to_owned());
+        sim.clone().spawn(&bot.bot.clone(), async move {
+            sim.sleep(millis(900 * index)).await;
+            say(&bot, &key).await;
+        });
+    }
+    let mut lines = Vec::new();
+    while lines.is_empty() {
+        assert!(sim.now().since(start) < seconds(120), "{key} is lost");
+        lines = said(bots, 1).await;
+    }
+    let delay = sim.now().since(start).as_secs();
+    lines.extend(said(bots, 90).await);
+    assert_eq!(lines, [key]);
+    delay
+}
+
+#[test]
+fn line_arrives_once_and_soon_whatever_ails_the_first_bot() {
+    type Ailment = fn(&IrcBot);
+    let table: [(&str, Ailment, u64); 6] = [
+        ("healthy", |_| {}, 3),
+        ("elsewhere", |bot| bot.chat.leave_channel(CHANNEL), 3),
+        ("disconnected", |bot| bot.chat.handle_disconnection(), 3),
+        ("muted", |bot| bot.connection.set(Connection::Muted), 3),
+        ("frozen", |bot| bot.connection.set(Connection::Stalled), 8),
+        ("dead", |bot| bot.connection.set(Connection::Dead), 20),
+    ];
+    for (name, ailment, limit) in table {
+        Sim::run(1, async |sim| {
+            let bots = joined_bots(&sim, ["ann", "bob", "cat"]).await;
+            sim.stop(&bots[2].bot).await;
+            ailment(&bots[0]);
+            let delay = assert_said_once(&sim, &bots[..2], name).await;
+            assert!(delay <= limit, "{name}: {delay} s");
+        });
+    }
+}
+
+#[test]
+fn bot_waits_for_absent_writers_only_in_its_first_minute() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = joined_bots(&sim, ["ann", "bob"]).await;
+        sim.stop(&bob.bot).await;
+        let bots = [ann];
+        assert_matches!(assert_said_once(&sim, &bots, "alone").await, 0..=3);
+
+        let bots = [restart(&sim, &bots[0]).await];
+        assert_matches!(assert_said_once(&sim, &bots, "started").await, 60..=63);
+        assert_matches!(assert_said_once(&sim, &bots, "running").await, 0..=3);
+
+        sim.pause(&bots[0].bot, seconds(100));
+        sim.sleep(seconds(100)).await;
+        assert_matches!(assert_said_once(&sim, &bots, "woken").await, 60..=63);
+    });
+}
+
+#[test]
+fn two_stale_bots_wait_for_the_one_that_has_spoken() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = joined_bots(&sim, ["ann", "bob", "cat"]).await;
+        sim.stop(&ann.bot).await;
+        sim.stop(&bob.bot).await;
+        assert!(say(&cat, "tea").await);
+        sim.stop(&cat.bot).await;
+
+        let stale = [restart(&sim, &ann).await, restart(&sim, &bob).await];
+        let late = async {
+            sim.sleep(seconds(30)).await;
+            restart(&sim, &cat).await
+        };
+        let (results, _) = join(join_all(stale.iter().map(|bot| say(bot, "tea"))), late).await;
+        assert_eq!(results, [true, true]);
+        assert_eq!(said(&stale, 90).await, [""; 0]);
+    });
+}
+
+#[test]
+fn crash_at_any_moment_loses_no_line() {
+    for step in 0..8 {
+        Sim::run(step, async |sim| {
+            let bots = joined_bots(&sim, ["ann", "bob"]).await;
+            sim.timeout(millis(200 * step), say(&bots[0], "tea")).await;
+            sim.crash(&bots[0].bot);
+            assert!(say(&bots[1], "tea").await);
+            assert_matches!(said(&bots, 30).await.len(), 1 | 2);
+        });
+    }
+}
+
+#[test]
+fn reader_neither_speaks_nor_is_waited_for() {
+    Sim::run(1, async |sim| {
+        let [ann] = joined_bots(&sim, ["ann"]).await;
+        let reader = ann.admit("bob", InvitedRole::Reader).await;
+        reader.chat.handle_join(CHANNEL);
+        assert!(!say(&reader, "tea").await);
+        assert!(say(&ann, "tea").await);
+        sim.sleep(seconds(1)).await;
+        assert!(say(&reader, "tea").await);
+
+        sim.stop(&reader.bot).await;
+        let bots = [restart(&sim, &ann).await];
+        assert_matches!(assert_said_once(&sim, &bots, "milk").await, 0..=8);
+    });
+}
+
+#[test]
+fn bot_whose_clock_is_wrong_causes_no_repetition() {
+    for offset in [-3_600, 3_600] {
+        Sim::run(1, async |sim| {
+            let bots = joined_bots(&sim, ["ann", "bob"]).await;
+            let fault = Fault::SetClockOffset { seconds: offset };
+            sim.inject(&bots[0].bot, fault).await;
+            assert_matches!(assert_said_once(&sim, &bots, "tea").await, 0..=13);
+
+            // The claim is forgotten by then.
+            sim.sleep(seconds(300)).await;
+            assert!(say(&bots[0], "tea").await && say(&bots[1], "tea").await);
+            assert_eq!(said(&bots, 30).await, [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn call_ends_if_no_pong_ever_comes() {
+    Sim::run(1, async |sim| {
+        let [ann] = joined_bots(&sim, ["ann"]).await;
+        ann.connection.set(Connection::Dead);
+        let result = sim.timeout(seconds(70), say(&ann, "tea")).await;
+        assert_eq!(result, Some(false));
+        sim.sleep(seconds(1)).await;
+        let last = ann.events.borrow().last().cloned();
+        assert_matches!(last, Some(Event::Log { text }) if text.contains("no PONG"));
+
+        ann.connection.set(Connection::Working);
+        assert!(!say(&ann, "tea").await, "the bot tries again too soon");
+        ann.chat.update_channel(Channel::new(CHANNEL));
+        assert_said_once(&sim, &[ann], "tea").await;
+    });
+}
+
+#[test]
+fn session_without_receipts_is_told_what_to_set() {
+    Sim::run(1, async |sim| {
+        let [ann] = community(&sim, ["ann"]).await;
+        let error = ann.chat.say_once(CHANNEL, "tea", "tea").await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::InvalidArgument);
+        assert_contains(error.hint.unwrap(), "`ping`");
+    });
+}
+
+#[test]
+fn bot_that_cannot_record_a_line_does_not_say_it() {
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = 100;
+        sim.set_rules(rules);
+        let bots = joined_bots(&sim, ["ann"]).await;
+        let junk = bots[0].bot.log("junk");
+        while junk.append(&0).await.is_ok() {}
+        assert!(!say(&bots[0], "tea").await);
+        assert_eq!(said(&bots, 10).await, [""; 0]);
+    });
+}
+
+#[test]
+fn key_is_remembered_for_90_days_after_the_last_call() {
+    Sim::run(1, async |sim| {
+        let bots = joined_bots(&sim, ["ann"]).await;
+        for (days, lines) in [(0, 1), (29, 0), (89, 0), (89, 0), (121, 1)] {
+            sim.fast_forward(days * DAY).await;
+            assert!(say(&bots[0], "tea").await);
+            assert_eq!(said(&bots, 5).await.len(), lines, "after {days} days");
+        }
+    });
+}
