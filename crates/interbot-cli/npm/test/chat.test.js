@@ -61,3 +61,36 @@ test("settings and channels survive a restart", async (t) => {
   }
   assert.equal(bans, 2);
 });
+
+test("a line is not said after a refusal, a crash or a disconnection", async (t) => {
+  const bot = await openBot(t, "ann");
+  const chat = await bot.chat("n", "ann", { limits });
+  const say = () => chat.sayOnce("#tea", "key", "tea");
+  await assert.rejects(say(), InvalidArgumentError);
+  await chat.configure({ ping: true });
+
+  const failures = [() => chat.handleRefusal("#tea"), () => process.kill(bot.pid, "SIGKILL")];
+  let lines = 0;
+  const serve = async () => {
+    for await (const event of chat) {
+      if (event.type === "ping") await chat.handlePong(event.token);
+      if (event.type !== "say") continue;
+      await chat.handleSent(event.receipt);
+      await failures[lines++]?.();
+    }
+  };
+  const serving = serve();
+  for (const _ of failures) {
+    await chat.handleJoin("#tea");
+    assert.equal(await say(), false);
+  }
+
+  // The restarted program learns of the channel by itself.
+  while (!(await say())) await sleep(50);
+  assert.equal(lines, 3);
+  await chat.handleDisconnection();
+  assert.deepEqual([await say(), await chat.sayOnce("#tea", "other", "milk")], [true, false]);
+  await chat.catchUp();
+  chat.close();
+  await serving;
+});

@@ -10,7 +10,7 @@ import { first, openBot, temporaryDirectory } from "./support.js";
 
 const README = readFileSync(new URL("../README.md", import.meta.url), "utf8");
 const EXAMPLES = Array.from(README.matchAll(/```js\s(.*?)```/gs), (match) => match[1]);
-const [CHAT, JOINING, ...UNTESTED] = EXAMPLES;
+const [CHAT, ONCE, JOINING, ...UNTESTED] = EXAMPLES;
 assert.deepEqual(UNTESTED, []);
 
 /** Returns the lines that an example prints. */
@@ -51,6 +51,19 @@ test("the chat example answers, and shares its quote", async (t) => {
   assert.match(answers, /tea = hot/);
   assert.match(answers, /Added quote/);
   assert.equal((await first(quotes)).author.name, "teabot");
+});
+
+test("the example that says a line once records it for the other bots", async (t) => {
+  const eggbot = await openBot(t, "eggbot");
+  const cwd = temporaryDirectory();
+  const options = { dataDir: join(cwd, "state"), invitation: await eggbot.invite() };
+  await (await openBot(t, "teabot", options)).close();
+  const markers = eggbot.map("chat-said").watch();
+
+  assert.equal(await first(start(t, ONCE, { cwd })), "PRIVMSG #tea :\u200bVersion 1.0 is out.");
+  await first(markers);
+  const chat = await eggbot.chat("libera", "eggbot", { ping: true });
+  assert.equal(await chat.sayOnce("#tea", "release 1.0", "again"), true);
 });
 
 test("the joining example serves the bot that it invites", async (t) => {

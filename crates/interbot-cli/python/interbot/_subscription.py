@@ -43,7 +43,7 @@ class Channel:
         # The failure is also reported by iteration, so the future need not be awaited.
         self.result.add_done_callback(asyncio.Future.exception)
         self.connection: Connection | None = None
-        self._params, self._event_type, self._on_end = params, event_type, on_end
+        self.params, self._event_type, self._on_end = params, event_type, on_end
         self._id = self._queued_bytes = 0
         self._queue: collections.deque[tuple[Any, int]] = collections.deque()
         self._changed = asyncio.Event()
@@ -52,7 +52,7 @@ class Channel:
     def attach(self, connection: Connection) -> None:
         """Opens the subscription on a new connection."""
         try:
-            self._id, response = connection.send(self.method, self._params, self._on_event)
+            self._id, response = connection.send(self.method, self.params, self._on_event)
         except Error as error:
             return self.end(error)
         self.connection = connection

@@ -6,6 +6,7 @@ import re
 import runpy
 import signal
 import unittest
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, call
@@ -13,13 +14,27 @@ from unittest.mock import AsyncMock, call
 from support import DEADLINE, BotTest, first, temporary_directory, until
 
 import interbot
-from interbot.types import ChatBanRequest, ChatChannel, ChatLimits, ChatMessage, SayChatEvent
+from interbot.types import (
+    ChatBanRequest,
+    ChatChannel,
+    ChatLimits,
+    ChatMessage,
+    PingChatEvent,
+    SayChatEvent,
+)
 
 PLUGINS = Path(__file__).resolve().parents[4] / "examples/plugins"
 PORTING = (PLUGINS.parent / "PORTING.md").read_text(encoding="utf-8")
-TAKE_ONCE, RATE_LIMIT = re.findall("```python\n(.*?)```", PORTING, re.DOTALL)
+FEED, TAKE_ONCE, RATE_LIMIT = re.findall("```python\n(.*?)```", PORTING, re.DOTALL)
 NOTES = runpy.run_path(str(PLUGINS / "notes.py"))
 LIMITS = ChatLimits(line_interval_ms=0, ban_threshold=1)
+
+
+def recipe(code: str, name: str) -> Any:
+    names: dict[str, Any] = {"Bot": interbot.Bot, "Chat": interbot.Chat, "asyncio": asyncio}
+    names |= {"Any": Any, "Awaitable": Awaitable, "Callable": Callable}
+    exec(code, names)
+    return names[name]
 
 
 class TwoBots(BotTest):
@@ -27,6 +42,7 @@ class TwoBots(BotTest):
         self.bots = await self.pair()
         self.lines: asyncio.Queue[str] = asyncio.Queue()
         self.chats = []
+        self.muted: list[interbot.Chat] = []
         for bot, nick in zip(self.bots, ["teabot", "mugbot"], strict=True):
             chat = await bot.chat("test", nick, limits=LIMITS, separate_channels=["#rust"])
             self.addCleanup(asyncio.create_task(self.collect(chat)).cancel)
@@ -40,7 +56,21 @@ class TwoBots(BotTest):
     async def collect(self, chat: interbot.Chat) -> None:
         async for event in chat:
             if isinstance(event, SayChatEvent):
-                self.lines.put_nowait(event.text.removeprefix("\u200b"))
+                await chat.handle_sent(event.receipt)
+                if chat in self.muted:
+                    await chat.handle_refusal(event.target)
+                else:
+                    self.lines.put_nowait(event.text.removeprefix("\u200b"))
+            elif isinstance(event, PingChatEvent):
+                await chat.handle_pong(event.token)
+
+    async def join(self) -> None:
+        for chat in self.chats:
+            await chat.configure(ping=True)
+            await chat.update_channel(ChatChannel(name="#tea"))
+
+    async def next_lines(self, count: int) -> list[str]:
+        return [await asyncio.wait_for(self.lines.get(), DEADLINE) for _ in range(count)]
 
     async def ask(self, text: str, channel: str = "#tea", **fields: Any) -> str:
         """Returns the next line. A second answer would be the result of the next question."""
@@ -80,54 +110,52 @@ class TwoBots(BotTest):
         self.assertEqual(await self.ask("!clearkarma milk", role="trusted"), "Cleared.")
         self.assertEqual(await self.ask("!karma"), "Top of 1: oolong (3).")
 
-    async def test_notes_plugin_delivers_each_note_once_although_a_send_fails(self) -> None:
+    async def test_notes_plugin_delivers_each_note_once_although_a_bot_is_muted(self) -> None:
         async def all_are_delivered() -> bool:
             for plugin in plugins:
                 await plugin.hear(ChatMessage(channel="#TEA", nick="BOB", text="hello"))
             return not any([await plugin.log.len() for plugin in plugins])
 
-        send = AsyncMock(side_effect=[ConnectionError(), None, None, None])
-        plugins = [NOTES["Notes"](*it, send) for it in zip(self.bots, self.chats, strict=True)]
+        await self.join()
+        plugins = [NOTES["Notes"](*it) for it in zip(self.bots, self.chats, strict=True)]
+        for line in ["!tell Bob milk", "!tell Bob milk", "!remind 1 tea"]:
+            self.assertEqual(await self.ask(line), "Noted.")
+        # The answers count as given after a second.
+        await asyncio.sleep(3)
+
+        self.muted.append(self.chats[0])
         for plugin in plugins:
             self.addCleanup(asyncio.create_task(plugin.run()).cancel)
-        with self.assertLogs(level="ERROR"):
-            for line in ["!tell Bob milk", "!tell Bob milk", "!remind 1 tea"]:
-                self.assertEqual(await self.ask(line), "Noted.")
-            await until(all_are_delivered)
+        await until(all_are_delivered)
         texts = ["Note for Bob from eve: milk"] * 2 + ["Reminder for eve: tea"]
-        self.assertCountEqual(send.await_args_list[1:], [call("#tea", text) for text in texts])
+        self.assertCountEqual(await self.next_lines(self.lines.qsize()), texts)
 
-    async def test_notes_plugin_holds_back_its_old_notes_if_it_starts_alone(self) -> None:
-        self.assertIn(TAKE_ONCE, (PLUGINS / "notes.py").read_text())
-        note = {"channel": "#tea", "to": "eve", "text": "tea", "due": 1}
-        await self.bots[1].log("notes", scope="test").append(note)
+    async def test_feed_recipe_announces_each_item_once_and_in_order(self) -> None:
+        await self.join()
+        items = [("1", "tea"), ("2", "milk")]
+        for chat in self.chats:
+            announcing = recipe(FEED, "announce")(chat, AsyncMock(return_value=items))
+            self.addCleanup(asyncio.create_task(announcing).cancel)
+        self.assertEqual(await self.next_lines(2), ["tea", "milk"])
+        items.append(("3", "toast"))
+        self.assertEqual(await self.next_lines(1), ["toast"])
+
+    async def test_record_recipe_acts_once_and_not_on_a_bot_that_starts_alone(self) -> None:
+        take, act = recipe(TAKE_ONCE, "take"), AsyncMock()
+        first_id, second_id = [await self.bots[1].log("jobs").append(job) for job in "ab"]
+        await until(lambda: self.bots[0].log("jobs").get(first_id))
+        pairs = zip(self.bots, self.chats, strict=True)
+        await asyncio.gather(*(take(bot, chat, first_id, act) for bot, chat in pairs))
         await asyncio.gather(*(bot.close() for bot in self.bots))
 
         bob = await self.open("bob")
-        send = AsyncMock()
-        plugin = NOTES["Notes"](bob, await bob.chat("test", "mugbot"), send)
         with self.assertRaises(asyncio.TimeoutError):
-            await asyncio.wait_for(plugin.run(), 3)
-        send.assert_not_awaited()
-
-    async def test_notes_plugin_holds_back_a_due_note_if_it_has_lost_its_link(self) -> None:
-        """A bot is in this state when its host wakes from a suspension."""
-        await self.bots[0].close()
-        await until(self.bots[1].api.compare_data)
-        send = AsyncMock()
-        plugin = NOTES["Notes"](self.bots[1], self.chats[1], send)
-        plugin.has_caught_up = True
-        await plugin.log.append({"channel": "#tea", "to": "eve", "text": "tea", "due": None})
-        with self.assertRaises(asyncio.TimeoutError):
-            await asyncio.wait_for(
-                plugin.hear(ChatMessage(channel="#tea", nick="eve", text="hi")), 5
-            )
-        send.assert_not_awaited()
+            await asyncio.wait_for(take(bob, await bob.chat("test", "mugbot"), second_id, act), 5)
+        self.assertEqual(act.await_args_list, [call("a")])
 
     async def test_rate_limit_recipe_allows_five_of_twenty_concurrent_requests(self) -> None:
-        recipe: dict[str, Any] = {"Bot": interbot.Bot}
-        exec(RATE_LIMIT, recipe)
-        requests = [recipe["is_allowed"](bot, "weather") for bot in self.bots * 10]
+        is_allowed = recipe(RATE_LIMIT, "is_allowed")
+        requests = [is_allowed(bot, "weather") for bot in self.bots * 10]
         self.assertEqual(sum(await asyncio.gather(*requests)), 5)
 
     async def test_plugin_alone_answers_if_the_other_bot_disables_the_command(self) -> None:
@@ -191,6 +219,30 @@ class Restart(BotTest):
                 pass
         self.assertEqual(len(await chat.bans()), 1)
         self.assertEqual(await chat.unban("*!*@spam.example"), [])
+
+    async def test_line_is_said_after_a_restart_in_the_middle(self) -> None:
+        bot = await self.open("ann")
+        chat = await bot.chat("test", "teabot")
+        await chat.configure(ping=True)
+        lines = []
+
+        async def serve() -> None:
+            async for event in chat:
+                if isinstance(event, SayChatEvent):
+                    lines.append(event.text)
+                    if len(lines) == 1 and bot.pid:
+                        os.kill(bot.pid, signal.SIGKILL)
+                    await chat.handle_sent(event.receipt)
+                elif isinstance(event, PingChatEvent):
+                    await chat.handle_pong(event.token)
+
+        self.addCleanup(asyncio.create_task(serve()).cancel)
+        await chat.handle_join("#tea")
+        with self.assertLogs("interbot"):
+            await until(lambda: chat.say_once("#tea", "key", "tea"))
+        self.assertEqual(len(lines), 2)
+        await chat.handle_disconnection()
+        self.assertFalse(await chat.say_once("#tea", "other", "milk"))
 
 
 class Blocking(unittest.TestCase):

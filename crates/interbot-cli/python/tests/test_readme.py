@@ -14,7 +14,7 @@ import interbot
 
 PACKAGE = Path(__file__).resolve().parents[1]
 README = (PACKAGE / "README.md").read_text(encoding="utf-8")
-CHAT, DATA, JOINING, THREADS = re.findall("```python\n(.*?)```", README, re.DOTALL)
+CHAT, ONCE, DATA, JOINING, THREADS = re.findall("```python\n(.*?)```", README, re.DOTALL)
 
 
 class ReadmeTest(BotTest):
@@ -52,6 +52,18 @@ class ReadmeTest(BotTest):
         self.assertIn("tea = hot", answers)
         self.assertIn("Added quote", answers)
         await until(eggbot.log("quotes", scope="#tea").len)
+
+    async def test_once_example_tries_again_after_a_failed_send_and_records_its_line(self) -> None:
+        eggbot = await self.open_fellow_member()
+        said = eggbot.map("chat-said")
+        # The example's own `send` fails once.
+        failing = "    if not hasattr(send, 'failed'):\n        send.failed = print('failed')\n"
+        lines = await self.start(
+            ONCE.replace("    print(", f"{failing}        raise OSError\n    print(")
+        )
+        self.assertEqual(await first(lines), "failed")
+        self.assertEqual(await first(lines), "PRIVMSG #tea :\u200bVersion 1.0 is out.")
+        await until(said.len)
 
     async def test_data_example_joins_and_shares_data(self) -> None:
         eggbot = await self.open("eggbot")

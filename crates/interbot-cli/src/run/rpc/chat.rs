@@ -177,6 +177,14 @@ fn register_replies(methods: &mut Methods) {
             chat.announce(&params.channel, &params.text)
         })
     });
+    methods.add("chat.say_once", |session, params: ChatSayOnce| async move {
+        let chat = chat(&session, &params.network)?;
+        chat.say_once(&params.channel, &params.key, &params.text)
+            .await
+    });
+    methods.add("chat.catch_up", |session, params: ChatCatchUp| async move {
+        chat(&session, &params.network)?.catch_up().await
+    });
 }
 
 /// Adds the methods for shared bans, which are validated against the settings of a session.
@@ -572,7 +580,8 @@ parameters! {
 
     /// Reports that the connection to the server has ended, or that a line was dropped because
     /// there is none. The other bots then give all answers that do not count as delivered yet.
-    /// A channel's bans are not applied until `chat.update_channel` reports it again.
+    /// Until `chat.update_channel` reports a channel again, its bans are not applied, and
+    /// `chat.say_once` leaves its lines to the other bots.
     ChatHandleDisconnection in session {}
 
     /// Reports that the server has refused a line to a channel or a user, as with the numerics 404
@@ -584,7 +593,7 @@ parameters! {
     }
 
     /// Reports that the bot is in a channel, or that its privileges or the ban list have changed.
-    /// This is needed only for bans and offers.
+    /// This is needed only for bans, offers and `chat.say_once`.
     ChatUpdateChannel in session {
         /// The complete state of the channel.
         channel: Channel,
@@ -636,6 +645,38 @@ parameters! {
         /// The text.
         text: String,
     }
+
+    /// Says a text in a channel, unless some bot has done so under the same key. Every bot calls this,
+    /// as often as it likes. It needs the setting `ping`.
+    ///
+    /// The result is `true` if the server has accepted the text, from any bot and at any time. After
+    /// `false`, try again later: this bot is not in the channel, has failed there within 30 seconds,
+    /// cannot write to the shared data, or has waited 20 seconds for another bot. It is in the
+    /// channels of `chat.join` and `chat.update_channel` since its last disconnection.
+    ///
+    /// The call first waits like `chat.catch_up`. The text returns as at most four `say` events, and
+    /// a `ping` event follows, so keep carrying out the events meanwhile. A text can be repeated
+    /// during a partition, if its bot or connection fails just after sending it, or if all bots that
+    /// know of it stay off.
+    ChatSayOnce in session {
+        /// The name of the channel.
+        channel: String,
+        /// What identifies the text in this channel, such as the id of a feed's item. It is
+        /// remembered for 90 days after the last call.
+        key: String,
+        /// The text. If it is empty, the key is only marked as said.
+        text: String,
+    }
+
+    /// Waits until this bot can be expected to know what the others have written. Call it before
+    /// acting on a record that another bot may have dealt with.
+    ///
+    /// In the first minute after the session has started or the host has slept, this waits until all
+    /// members that can write have confirmed this bot's data. After that minute one confirmation
+    /// suffices, and a bot without a link needs none. If its neighbours give none, it goes ahead
+    /// after 10 seconds, or after a minute while it is downloading. In a session that was opened
+    /// without the setting `ping`, the first call counts as its start.
+    ChatCatchUp in session {}
 
     /// Lists all bans that a member has endorsed, oldest first.
     ChatListBans in session {}
