@@ -9,7 +9,7 @@ import sys
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 
 import aiohttp
@@ -158,9 +158,7 @@ class MatrixBot:
 
     async def announce_bans_in(self, room):
         channel = ChatChannel(name=room.room_id, announce=True)
-        # Without a session, the event `opened` is still to come.
-        with contextlib.suppress(interbot.StoppedError, interbot.NotFoundError):
-            await self.api.chat_update_channel(network=NETWORK, channel=channel)
+        await self.report(self.api.chat_update_channel, channel=channel)
 
     async def on_message(self, room, event, private):
         level = room.power_levels.get_user_level(event.sender)
@@ -203,10 +201,26 @@ class MatrixBot:
             response = room_id and await retry("send a message", request, PAUSES)
         if not isinstance(response, nio.RoomSendResponse):
             print(f"Cannot send a message: {response or 'no private room'}", file=sys.stderr)
+            if room_id:
+                await self.report(self.api.chat_refusal, channel=room_id)
+
+    async def confirm(self, token: str, sends: set[asyncio.Task[None]]) -> None:
+        """Matrix has no `PING`. Its answer would mean that the earlier messages are dealt with."""
+        if sends:
+            await asyncio.wait(sends)
+        await self.report(self.api.chat_pong, token=token)
+
+    async def report(self, method: Callable[..., Awaitable[None]], **parameters: object) -> None:
+        # Without a session, the event `opened` is still to come.
+        with contextlib.suppress(interbot.StoppedError, interbot.NotFoundError):
+            await method(network=NETWORK, **parameters)
 
     def post(self, *arguments: str | None) -> None:
         """Sends in the background, so that a failing room does not hold up the others."""
-        task = asyncio.create_task(self.send(*arguments))
+        self.start(self.send(*arguments))
+
+    def start(self, work: Coroutine[object, object, None]) -> None:
+        task = asyncio.create_task(work)
         self.sends.add(task)
         task.add_done_callback(self.sends.discard)
 
@@ -220,9 +234,13 @@ class MatrixBot:
                         await self.private_room(owner)
                 case "say" if event.private:
                     self.post(await self.private_room(event.target), event.text)
+                    await self.report(self.api.chat_sent, receipt=event.receipt)
                 case "say":
                     msgtype = "m.emote" if event.action else "m.notice"
                     self.post(event.target, event.text, msgtype, event.in_reply_to)
+                    await self.report(self.api.chat_sent, receipt=event.receipt)
+                case "ping":
+                    self.start(self.confirm(event.token, set(self.sends)))
                 case "notify_owners":
                     for owner in self.owners:
                         self.post(await self.private_room(owner), event.text)
@@ -250,7 +268,8 @@ async def main(args):
         await matrix.sync(full_state=True)  # Messages from before the start are not answered.
         await matrix.sync()  # Synapse may have cached the first response before a restart.
         identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
-        config = ChatConfig(network=NETWORK, protocol="matrix", call_offers=True, **identity)
+        features = {"call_offers": True, "ping": True}
+        config = ChatConfig(network=NETWORK, protocol="matrix", **features, **identity)
         events = await bot.api.chat_open(config=config)
         print(f"{client.user_id} is running.", flush=True)
         await asyncio.gather(matrix.serve(events), matrix.read_messages())

@@ -230,6 +230,54 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
     assert ann.notices(room) == ["Learned `tea`.", "tea = hot 🍵"]
 
 
+# The example, with a feed of three items for its last room.
+FEED_BOT = """
+import asyncio, runpy, sys
+import interbot
+
+async def announce(api, room):
+    for item in "tea", "milk", "toast":
+        while not await api.chat_say_once(network="matrix", channel=room, key=item, text=item):
+            await asyncio.sleep(1)
+    print("announced all", flush=True)
+
+def chat_open(api, config, original=interbot.Api.chat_open):
+    events = original(api, config=config)
+    api.feed = asyncio.create_task(announce(api, sys.argv[-1]))
+    return events
+
+interbot.Api.chat_open = chat_open
+runpy.run_path(sys.argv.pop(1), run_name="__main__")
+"""
+
+
+def test_line_that_the_homeserver_refuses_is_said_by_another_bot(testbed):
+    url = start_synapse(testbed)
+    ann = MatrixUser(url, "ann")
+    levels = {"users": {"@mute:localhost": -1}}
+    options = {"preset": "public_chat", "power_level_content_override": levels}
+    room = ann.request("POST", "createRoom", options)["room_id"]
+    mute, mat = testbed.community("mute", "mat")
+
+    def start(name, bot):
+        bot.close()
+        MatrixUser(url, name)
+        testbed.start(
+            name,
+            *[sys.executable, "-c", FEED_BOT, INTEGRATIONS / "matrix/matrix_bot.py"],
+            *["--homeserver", url, "--user", f"@{name}:localhost", "--owner", "@ann:localhost"],
+            *["--listen", testbed.address(name), "--data-dir", testbed.data_dir(name)],
+            *["--room", room],
+            env={"MATRIX_PASSWORD": PASSWORD},
+        )
+
+    start("mute", mute)
+    until(lambda: "Cannot send a message" in testbed.log("mute"))
+    start("mat", mat)
+    until(lambda: all("announced all" in testbed.log(name) for name in ["mute", "mat"]))
+    assert ann.notices(room) == ["tea", "milk", "toast"]
+
+
 def test_failed_creation_of_a_private_room_is_tried_again():
     nio = pytest.importorskip("nio")
     responses = [nio.RoomCreateError("overloaded"), nio.RoomCreateResponse("!new:localhost")]
@@ -254,7 +302,7 @@ def test_send_is_repeated_with_its_transaction_id_unless_it_is_refused(statuses,
     client = mock.Mock(room_send=mock.AsyncMock(side_effect=map(outcome, statuses)))
     module = runpy.run_path(str(INTEGRATIONS / "matrix/matrix_bot.py"))
     with mock.patch("asyncio.sleep"):
-        asyncio.run(module["MatrixBot"](client, mock.Mock(), []).send("!a:b", "tea"))
+        asyncio.run(module["MatrixBot"](client, mock.AsyncMock(), []).send("!a:b", "tea"))
     transactions = [call.args[3] for call in client.room_send.call_args_list]
     assert transactions[0] and transactions == requests * transactions[:1]
 
@@ -273,7 +321,7 @@ def test_stalled_send_holds_up_only_its_own_room():
         await asyncio.sleep(0.1)
 
     module = runpy.run_path(str(INTEGRATIONS / "matrix/matrix_bot.py"))
-    bot = module["MatrixBot"](mock.Mock(room_send=room_send), mock.Mock(), [])
+    bot = module["MatrixBot"](mock.Mock(room_send=room_send), mock.AsyncMock(), [])
     asyncio.run(asyncio.wait_for(bot.serve(events()), 5))
     assert started == ["first", "other"]
 
