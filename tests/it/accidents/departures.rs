@@ -1,6 +1,7 @@
 //! A bot leaves only once the community has its data.
 
 use interbot::api::{ErrorKind, Event, WarningKind};
+use interbot::sim::Attack;
 
 use super::slow_lines::{count_values, put_large_values, slow_community};
 use super::*;
@@ -49,27 +50,34 @@ fn departure_waits_and_says_so_while_the_transfer_advances() {
 
 #[test]
 fn departure_without_a_confirmation_fails_unless_it_is_forced() {
-    for obstacle in ["no link", "clocks", "in time"] {
+    for (fault, cause, limit) in [
+        ("stop", "no link", MINUTE / 2),
+        ("clock", "clocks", MINUTE / 2),
+        ("silence", "in time", 2 * MINUTE),
+        // The same entries are sent again and again, which looks like progress.
+        ("full disk", "in time", HOUR + MINUTE),
+    ] {
         Sim::run(1, async |sim| {
             let ann = sim.create("ann").await;
             let bob = admit(&sim, "bob", &ann).await;
-            let offset = if obstacle == "clocks" { ahead(HOUR) } else { 0 };
+            let offset = if fault == "clock" { ahead(HOUR) } else { 0 };
             let bob = restart(&sim, &bob, offset).await;
             sim.sleep(MINUTE).await;
-            match obstacle {
-                "no link" => sim.stop(&ann).await,
-                "in time" => sim.fill_disk(&ann, HOUR),
+            match fault {
+                "stop" => sim.stop(&ann).await,
+                "silence" => sim.corrupt(&ann, Attack::Scripted),
+                "full disk" => sim.fill_disk(&ann, DAY),
                 _ => {}
             }
             // A bot whose disk is full accepts 16 MiB.
-            put_large_values(&bob, if obstacle == "in time" { 900 } else { 1 }).await;
+            put_large_values(&bob, if fault == "full disk" { 900 } else { 1 }).await;
             keep_writing(&sim, &bob, SECOND);
 
             let start = sim.now();
             let error = bob.leave().await.unwrap_err();
             assert_eq!(error.kind, ErrorKind::Unavailable);
-            assert!(error.message.contains(obstacle), "{error}");
-            assert!(sim.now().since(start) < 2 * MINUTE);
+            assert!(error.message.contains(cause), "{error}");
+            assert!(sim.now().since(start) < limit);
             assert_eq!(bob.health().await.unwrap().pending_submissions, 0);
 
             let receipt = bob.request(api::Leave::new().with_force(true)).await;

@@ -472,11 +472,12 @@ fn bot_that_has_missed_a_forget_hides_the_text_too() {
         let [ann, bob] = community(&sim, ["ann", "bob"]).await;
         ann.ask("dan", "learn wiki = hunter2").await;
         ann.ask("dan", "learn tea = hot").await;
-        sim.partition([&bob.bot], []);
+        sim.stop(&bob.bot).await;
         for command in ["forget wiki", "learn wiki = public", "learn tea = cold"] {
             ann.ask("dan", command).await;
         }
-        sim.heal_and_settle().await;
+        let bob = ChatBot::open(&sim, &sim.restart(&bob.bot).await, "bob");
+        sim.settle().await;
 
         for bot in [&ann, &bob] {
             assert_eq!(text(bot, "wiki").await, "public");

@@ -337,7 +337,10 @@ fn proposers_vote_counts_when_the_request_returns() {
         sim.stop(&cleo).await;
         let receipt = ann.propose(admission("dan"), "").await.unwrap();
         assert_eq!((receipt.proposal, receipt.pending), (Some(1), None));
+        assert_eq!(only_proposal(&ann).await.yes.len(), 1);
+
         sim.stop(&ann).await;
+        sim.restart(&cleo).await;
         sim.sleep(MINUTE).await;
         assert_eq!(only_proposal(&bob).await.yes.len(), 1);
     });
