@@ -106,8 +106,8 @@ pub fn infobot(file: &[u8]) -> Factpack {
     pack
 }
 
-/// Splits a line at its first separator. One that is set apart by blanks or a tab takes precedence,
-/// so that a key can be `<=>`.
+/// Splits a line at its first separator. Unless a tab is beside that, one between blanks takes
+/// precedence, so that a key can contain an arrow.
 fn split_factoid(line: &str) -> Option<(&str, &str)> {
     let splits = || {
         line.match_indices('=').filter_map(|(index, _)| {
@@ -116,12 +116,16 @@ fn split_factoid(line: &str) -> Option<(&str, &str)> {
             Some((key, text))
         })
     };
-    let is_set_apart = |(key, text): &(&str, &str)| {
-        (key.ends_with(char::is_whitespace) && text.starts_with(char::is_whitespace))
-            || key.ends_with('\t')
-            || (text.starts_with('\t') && !text.trim_start().starts_with('='))
-    };
-    splits().find(is_set_apart).or_else(|| splits().next())
+    // The keys `=>` and `<=>` have no separator.
+    let first = splits().find(|(key, _)| !key.is_empty() && !key.ends_with('<'));
+    let is_aligned = |(key, text): &(&str, &str)| key.ends_with('\t') || text.starts_with('\t');
+    let is_blank = |it: char| it.is_whitespace() && it != '\t';
+    first
+        .filter(is_aligned)
+        .or_else(|| {
+            splits().find(|(key, text)| key.ends_with(is_blank) && text.starts_with(is_blank))
+        })
+        .or_else(|| splits().next())
 }
 
 /// Checks the key of a score that is not from an export, and returns it without outer blanks.
@@ -160,6 +164,8 @@ mod tests {
             ("<=>\t=> compare", "<=>", "compare"),
             ("a <=> b => compare", "a <=> b", "compare"),
             ("f=>x=>y", "f", "x=>y"),
+            ("hash=>{ a\t=> 1 }", "hash", "{ a\t=> 1 }"),
+            ("=>\t=> fat comma", "=>", "fat comma"),
             ("#tea => a channel", "#tea", "a channel"),
             ("\n\u{feff}tea => hot", "tea", "hot"),
         ] {
