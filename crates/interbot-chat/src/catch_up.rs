@@ -73,7 +73,17 @@ pub async fn catch_up(
                 .with_hint("nothing was written; upgrade, restart the bot and try again"));
         }
         if bot.request(api::GetTime::new()).await?.instant.since(start) >= timeout {
-            return Err(Error::new(ErrorKind::Unavailable, obstacle));
+            let advice = match requirement {
+                Requirement::Synchronised => "try again when another member is online, or use",
+                Requirement::AllWriters => {
+                    "try again when those members are online, or, if none has these counters, use"
+                }
+            };
+            return Err(
+                Error::new(ErrorKind::Unavailable, obstacle).with_hint(format!(
+                    "nothing was written; {advice} --no-wait (in a program, `no_wait`)"
+                )),
+            );
         }
 
         on_wait(&obstacle);

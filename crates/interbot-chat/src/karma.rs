@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use interbot::api::{BatchEntry, Error, ErrorKind, Json, MergeKind};
+use interbot::api::{BatchEntry, Error, Json, MergeKind};
 use interbot::client::{Bot, Counter};
 
 use crate::catch_up::{DEFAULT_TIMEOUT, Requirement, catch_up};
@@ -69,18 +69,14 @@ impl Karma {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::Unavailable`], and names the members, if some have not confirmed.
-    /// Also fails if this bot cannot write at all. Problems with single names are reported.
+    /// Fails with [`Unavailable`](interbot::api::ErrorKind::Unavailable), and names the members, if
+    /// some have not confirmed. Also fails if this bot cannot write at all. Problems with single
+    /// names are reported.
     pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
-        let requirement = Requirement::of(MergeKind::Counter);
-        let result = catch_up(&self.bot, requirement, DEFAULT_TIMEOUT, |_| {}).await;
-        result.map_err(|error| match error.kind {
-            ErrorKind::Unavailable => error.with_hint(
-                "nothing was written; try again when those members are online, or use `no_wait` \
-                 (in Rust, `import_no_wait`) if none has these scores",
-            ),
-            _ => error,
-        })?;
+        if !scores.is_empty() {
+            let requirement = Requirement::of(MergeKind::Counter);
+            catch_up(&self.bot, requirement, DEFAULT_TIMEOUT, |_| {}).await?;
+        }
         self.import_no_wait(scores).await
     }
 

@@ -678,6 +678,7 @@ fn karma_import_waits_for_the_members_that_can_write() {
 
             sim.crash(&mugbot);
             sim.sleep(seconds(1)).await;
+            assert_eq!(karma.import(Vec::new()).await.unwrap().written, 0);
             let mut result = karma.import(score("rust")).await;
             if role == InvitedRole::Learner {
                 let error = result.unwrap_err();
