@@ -39,7 +39,7 @@ struct CsvRow {
     own: bool,
 }
 
-pub(super) fn is_cell_type(cell: &str) -> bool {
+fn is_cell_type(cell: &str) -> bool {
     CELL_TYPES.iter().any(|name| is_name(cell, name))
 }
 

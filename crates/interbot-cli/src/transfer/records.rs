@@ -32,8 +32,7 @@ pub(super) struct Record<'a> {
     /// The number of its first line.
     pub(super) line: usize,
     pub(super) cells: Vec<Cow<'a, str>>,
-    /// The line break that follows it, which is empty if the text ends without one.
-    pub(super) line_break: &'static str,
+    pub(super) has_line_break: bool,
 }
 
 /// The text that has yet to be read.
@@ -111,7 +110,7 @@ impl Dialect {
             return Ok(Record {
                 line,
                 cells,
-                line_break,
+                has_line_break: !line_break.is_empty(),
             });
         }
     }
@@ -147,7 +146,7 @@ fn line_break(text: &str) -> &'static str {
 }
 
 /// Returns the content of the quoted cell with which `text` starts, and the text after it.
-pub(super) fn split_quoted(text: &str) -> Option<(String, &str)> {
+fn split_quoted(text: &str) -> Option<(String, &str)> {
     let content = text.strip_prefix('"')?;
     let mut rest = content;
     loop {

@@ -124,6 +124,9 @@ impl Report {
         for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
             let line = escape(&format!("rejected `{key:.128}`: {error}"));
             let _ = write!(text, "\n{line}");
+            if let Some(hint) = &error.hint {
+                let _ = write!(text, "; {}", escape(hint));
+            }
         }
         if rejected.len() > MAX_LISTED {
             let unlisted = rejected.len() - MAX_LISTED;

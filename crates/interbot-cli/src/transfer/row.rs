@@ -98,7 +98,7 @@ pub(super) fn is_name(spelling: &str, name: &str) -> bool {
     letters.eq(name.bytes().filter(|byte| *byte != b'_'))
 }
 
-fn is_field(spelling: &str) -> bool {
+pub(super) fn is_field(spelling: &str) -> bool {
     FIELDS.iter().any(|name| is_name(spelling, name))
 }
 

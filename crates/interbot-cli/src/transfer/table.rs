@@ -5,30 +5,27 @@
 
 use std::borrow::Cow;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use interbot::api::Error;
 
-use super::csv::{is_cell_type, read_row};
-use super::records::{Cursor, Dialect, Quoting, Record, split_quoted};
+use super::csv::read_row;
+use super::records::{Cursor, Dialect, Quoting, Record};
 use super::report::Rejection;
-use super::row::{Contents, HEAD_LEN, ReadRow, Row, head, is_name};
+use super::row::{Contents, HEAD_LEN, ReadRow, head, is_field, is_name};
 use crate::error::{Result, invalid};
 use crate::output::count;
 
+/// The escapes of [`Quoting::Backslash`].
+const ESCAPES: [&str; 4] = [r"\t", r"\n", r"\r", r"\\"];
+
 #[derive(Args, Clone, Copy, Default)]
 pub(super) struct TableArgs {
-    /// How cells are quoted, if a table leaves that open
+    /// How cells are quoted: as by a spreadsheet, `sqlite3 -tabs` or `jq @tsv`
     #[arg(long, value_name = "csv|none|backslash", hide_possible_values = true)]
     pub(super) quoting: Option<Quoting>,
-    /// What the lines above a table's header are, if they could be rows
-    #[arg(long, value_name = "title|rows", hide_possible_values = true)]
-    pub(super) above_header: Option<AboveHeader>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum AboveHeader {
-    Title,
-    Rows,
+    /// Ignore the lines above a table's header, even if they could be rows
+    #[arg(long)]
+    pub(super) skip_title: bool,
 }
 
 pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
@@ -37,75 +34,38 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
     }
     let table = Table::find(text).ok_or_else(|| {
         invalid(format_args!(
-            "no line in the first {} KiB has the columns `key` and `value`",
+            "no line in the first {} KiB has the columns `key` and `value`; if the file was \
+             sorted, move the header to the top",
             HEAD_LEN >> 10
         ))
     })?;
+    let title_len = table.title_len(args.skip_title)?;
+    let quoting = args.quoting.map_or_else(|| table.quoting(), Ok)?;
 
-    let title = table.title(args.above_header)?;
-    let quotings = args.quoting.map_or_else(|| table.quotings(), |it| vec![it]);
-    let has_rows_above = args.above_header == Some(AboveHeader::Rows);
-    let readings = quotings.iter().map(|it| table.read(*it, has_rows_above));
-    let reading = choose(readings.collect()).map_err(|error| {
-        match quotings == [Quoting::Csv] && table.can_be_unquoted() {
-            true => error.with_hint("correct that, or add `--quoting none` if no cell is quoted"),
-            false => error,
+    let mut rows = Vec::new();
+    let mut repeated_headers = 0;
+    for record in table.dialect.with_quoting(quoting).records(table.below) {
+        let record = record?;
+        let in_line = |error: Error| invalid(error.context(format!("line {}", record.line)));
+        if table.is_header(&record).map_err(in_line)? {
+            repeated_headers += 1;
+        } else if table.can_be_fragment(&record) {
+            rows.push(table.reject_fragment(&record));
+        } else {
+            rows.push(read_row(&table.names, &record.cells).map_err(in_line)?);
         }
-    })?;
+    }
 
     let mut notes = Vec::new();
-    if let lines @ 1.. = title.len() as u64 {
-        let lines = count(lines, "line", "lines");
+    if title_len > 0 {
+        let lines = count(title_len, "line", "lines");
         notes.push(format!("Ignored a title of {lines} above the header."));
     }
-    if let headers @ 1.. = reading.repeated_headers {
-        let headers = count(headers, "repeated header", "repeated headers");
+    if repeated_headers > 0 {
+        let headers = count(repeated_headers, "repeated header", "repeated headers");
         notes.push(format!("Ignored {headers}."));
     }
-    let rows = reading.rows;
     Ok(Contents { rows, notes })
-}
-
-/// The rows that a table has if it is quoted in one way.
-struct Reading {
-    quoting: Quoting,
-    rows: Vec<ReadRow>,
-    repeated_headers: u64,
-    has_short_row: bool,
-}
-
-/// Returns the reading on which all agree that can be right, or else an error.
-fn choose(results: Vec<Result<Reading>>) -> Result<Reading> {
-    let first_error = results.iter().find_map(|it| it.as_ref().err()).cloned();
-    let mut readings: Vec<_> = results.into_iter().flatten().collect();
-
-    // A wrong quoting splits a cell that spans lines, and so leaves rows that lack cells.
-    if readings.iter().any(|it| !it.has_short_row) {
-        readings.retain(|it| !it.has_short_row);
-    }
-
-    let options: Vec<_> = readings.iter().map(|it| advice(it.quoting)).collect();
-    let Some(reading) = readings.pop() else {
-        return Err(first_error.expect("a table has at least one reading"));
-    };
-    let mut pairs = readings
-        .iter()
-        .flat_map(|it| it.rows.iter().zip(&reading.rows));
-    match pairs.find(|(one, other)| one != other) {
-        None => Ok(reading),
-        Some((Ok(Row { key, .. }) | Err(Rejection { key, .. }), _)) => {
-            let message = format!("the row `{key:.128}` can be read in more than one way");
-            Err(invalid(message).with_hint(format!("add {}", options.join(", or "))))
-        }
-    }
-}
-
-const fn advice(quoting: Quoting) -> &'static str {
-    match quoting {
-        Quoting::Csv => "`--quoting csv` for a spreadsheet's file",
-        Quoting::None => "`--quoting none` to keep all characters, as for `sqlite3 -tabs`",
-        Quoting::Backslash => "`--quoting backslash` for the output of `jq @tsv`",
-    }
 }
 
 /// A text, split at its header, which is the first record with the columns `key` and `value`.
@@ -160,18 +120,15 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// Returns `true` if the header is that of an export, which fills the last cell of each row.
-    fn is_exported(&self) -> bool {
-        let has = |name| self.names.iter().any(|it| is_name(it, name));
-        has("key_type") && has("own")
+    /// Returns the index of the column `own` if the header is that of an export.
+    fn last_exported_column(&self) -> Option<usize> {
+        let column = |name| self.names.iter().position(|it| is_name(it, name));
+        column("key_type").and(column("own"))
     }
 
-    /// Returns the lines above the header that are a title. Sorting a file moves rows there.
-    fn title(&self, chosen: Option<AboveHeader>) -> Result<Vec<Record<'a>>> {
-        if chosen == Some(AboveHeader::Rows) {
-            return Ok(Vec::new());
-        }
-
+    /// Counts the lines above the header. Sorting a file moves rows there, so this fails if one can
+    /// be a row, unless the owner says that they are a title.
+    fn title_len(&self, is_title: bool) -> Result<u64> {
         // A title is free text, so its quotation marks need not be balanced.
         let unquoted = self.dialect.with_quoting(Quoting::None);
         let lines = self.above.lines().filter_map(|line| {
@@ -181,11 +138,11 @@ impl<'a> Table<'a> {
         let title: Vec<_> = lines.filter(Record::has_content).collect();
 
         match title.iter().find(|record| self.can_be_row(record)) {
-            Some(Record { line, .. }) if chosen.is_none() => Err(invalid(format_args!(
+            Some(Record { line, .. }) if !is_title => Err(invalid(format_args!(
                 "line {line} is above the header, and can be a row or a title"
             ))
-            .with_hint("add `--above-header rows` or `--above-header title`")),
-            _ => Ok(title),
+            .with_hint("move the header to the top, or add `--skip-title` if no row is above it")),
+            _ => Ok(title.len() as u64),
         }
     }
 
@@ -200,82 +157,52 @@ impl<'a> Table<'a> {
             && filled.iter().all(|column| *column < self.names.len())
     }
 
-    /// Programs that do not quote use tabs.
-    fn can_be_unquoted(&self) -> bool {
-        self.dialect.delimiter == '\t' && !self.header.contains('"') && !self.is_exported()
-    }
-
-    /// Returns the quotings with which the table may have been written.
-    fn quotings(&self) -> Vec<Quoting> {
-        // Only a program that quotes writes a cell such as `"a ""b"" c"`.
-        let has_doubled_marks = |cell: &str| {
-            split_quoted(cell).is_some_and(|(text, rest)| text.contains('"') && rest.is_empty())
-        };
-        let text = self.below.text;
-        if !self.can_be_unquoted() || text.split(['\t', '\r', '\n']).any(has_doubled_marks) {
-            return vec![Quoting::Csv];
+    /// Returns the table's quoting, or fails if that is unknown and matters.
+    fn quoting(&self) -> Result<Quoting> {
+        // Only programs that separate with tabs do without the quoting of CSV.
+        let is_exported = self.last_exported_column().is_some();
+        if self.dialect.delimiter != '\t' || self.header.contains('"') || is_exported {
+            return Ok(Quoting::Csv);
         }
 
-        let mut quotings = vec![Quoting::None, Quoting::Csv];
-        if text.contains('\\') {
-            quotings.push(Quoting::Backslash);
-        }
-        quotings
-    }
-
-    fn read(&self, quoting: Quoting, has_rows_above: bool) -> Result<Reading> {
-        let dialect = self.dialect.with_quoting(quoting);
-        let above = has_rows_above.then(|| dialect.records(self.above));
-        let above = above.into_iter().flatten();
-        let mut records = above.chain(dialect.records(self.below)).peekable();
-
-        let mut reading = Reading {
-            quoting,
-            rows: Vec::new(),
-            repeated_headers: 0,
-            has_short_row: false,
-        };
-        while let Some(record) = records.next().transpose()? {
-            let in_line = |error: Error| invalid(error.context(format!("line {}", record.line)));
-            if self.is_header(&record).map_err(in_line)? {
-                reading.repeated_headers += 1;
-                continue;
+        let is_ambiguous =
+            |cell: &str| cell.starts_with('"') || ESCAPES.iter().any(|it| cell.contains(it));
+        for record in self.dialect.with_quoting(Quoting::None).records(self.below) {
+            let Record { line, cells, .. } = record?;
+            if cells.iter().any(|cell| is_ambiguous(cell)) {
+                return Err(invalid(format_args!(
+                    "line {line} has a quotation mark or a backslash that can be text or quoting"
+                ))
+                .with_hint(
+                    "add `--quoting none` to keep all characters, as for `sqlite3 -tabs`, \
+                     `--quoting csv` for a spreadsheet's file, or `--quoting backslash` for the \
+                     output of `jq @tsv`",
+                ));
             }
-
-            // A spreadsheet may omit the empty cells at the end of a row. An export never does, so
-            // its only short row is what remains of a whole one, even if a line break was added.
-            let is_short = record.cells.len() < self.names.len();
-            let is_only_short_row = is_short && !reading.has_short_row;
-            reading.has_short_row |= is_short;
-            let is_cut = (is_short && record.line_break.is_empty())
-                || (is_only_short_row && self.is_exported() && records.peek().is_none());
-
-            let continues = |next: &Result<Record<'_>>| {
-                next.as_ref().is_ok_and(|it| self.are_halves(&record, it))
-            };
-            reading.rows.push(if is_cut {
-                self.reject(&record, "the file may be cut off", "add its other cells")
-            } else if quoting == Quoting::None && records.next_if(continues).is_some() {
-                let cause = "a line break may split it from the next line";
-                self.reject(&record, cause, "export the table as CSV")
-            } else {
-                read_row(&self.names, &record.cells).map_err(in_line)?
-            });
         }
-        Ok(reading)
+        Ok(Quoting::None)
     }
 
     /// Returns `true` if `record` repeats the header, and fails if it is another one.
     fn is_header(&self, record: &Record<'_>) -> Result<bool> {
-        // An exported row can have the key `key` and the value `value`.
-        let mut cells = self.names.iter().zip(&record.cells);
-        if key_and_value(&record.cells).is_none()
-            || cells.any(|(name, cell)| is_name(name, "type") && is_cell_type(cell))
-        {
+        if key_and_value(&record.cells).is_none() {
             return Ok(false);
         }
 
-        if bare_names(&record.cells) != bare_names(&self.names) {
+        // A row can have the key `key` and the value `value`, but its other cells name no columns.
+        let names = bare_names(&self.names);
+        let cells = bare_names(&record.cells);
+        let is_column = |cell: &String| {
+            is_field(cell)
+                || is_name(cell, "type")
+                || is_name(cell, "key_type")
+                || names.contains(cell)
+        };
+        if !cells.iter().all(is_column) {
+            return Ok(false);
+        }
+
+        if cells != names {
             return Err(invalid(
                 "this header has other columns than the first; import each table separately",
             ));
@@ -283,31 +210,23 @@ impl<'a> Table<'a> {
         Ok(true)
     }
 
-    /// Returns `true` if two short records are a valid row when a line feed joins them.
-    fn are_halves(&self, first: &Record<'_>, second: &Record<'_>) -> bool {
-        let lens = [first.cells.len(), second.cells.len()];
-        let width = self.names.len();
-        if first.line_break != "\n" || lens.contains(&width) || lens[0] + lens[1] != width + 1 {
-            return false;
-        }
-
-        let mut cells = first.cells.clone();
-        cells[lens[0] - 1] = format!("{}\n{}", cells[lens[0] - 1], second.cells[0]).into();
-        cells.extend_from_slice(&second.cells[1..]);
-        matches!(read_row(&self.names, &cells), Ok(Ok(_)))
+    /// A spreadsheet may omit the empty cells at the end of a row, but it ends the line. An export
+    /// fills its last cell, so its fragments are known also after `sort` has added a line break.
+    fn can_be_fragment(&self, record: &Record<'_>) -> bool {
+        let len = record.cells.len();
+        let lacks_exported_cell = self.last_exported_column().is_some_and(|last| len <= last);
+        lacks_exported_cell || (len < self.names.len() && !record.has_line_break)
     }
 
-    /// Rejects a short `record` that can be a fragment.
-    fn reject(&self, record: &Record<'_>, cause: &str, remedy: &str) -> ReadRow {
-        let Record { line, cells, .. } = record;
+    fn reject_fragment(&self, Record { line, cells, .. }: &Record<'_>) -> ReadRow {
         let message = format!(
-            "line {line} has {} of {} cells, and {cause}",
+            "line {line} has {} of {} cells, and may be cut off",
             cells.len(),
             self.names.len()
         );
         Err(Rejection {
             key: cells.get(self.columns[0]).unwrap_or(&cells[0]).to_string(),
-            error: invalid(message).with_hint(remedy),
+            error: invalid(message).with_hint("if it is whole, add delimiters for its empty cells"),
         })
     }
 }
@@ -331,6 +250,8 @@ fn bare_names(cells: &[Cow<'_, str>]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
 
     const EXPORT: &str = "key,value,type,key_type,kind,expires_at,written_at,author,own\n";
@@ -351,11 +272,15 @@ mod tests {
         }
     }
 
+    fn assert_outcome(text: &str, args: TableArgs, expected: &str) {
+        let actual = outcome(&text.replace("EXPORT\n", EXPORT), args);
+        let is_error = expected.starts_with("error") && actual.starts_with(expected);
+        assert!(is_error || actual == expected, "{text:?}: {actual}");
+    }
+
     fn assert_outcomes(cases: &[(&str, &str)]) {
         for (text, expected) in cases {
-            let actual = outcome(&text.replace("EXPORT\n", EXPORT), TableArgs::default());
-            let is_error = expected.starts_with("error") && actual.starts_with(expected);
-            assert!(is_error || actual == *expected, "{text:?}: {actual}");
+            assert_outcome(text, TableArgs::default(), expected);
         }
     }
 
@@ -370,6 +295,9 @@ mod tests {
             ("Black, green, white\nkey,value\na,1\n", titled),
             ("key,value\na,1\n\u{feff}\"Key\",\"Value\",\nb,2\n", joined),
             ("key,value,type\nkey,value,string\n", "key=value"),
+            ("key,value,by\nkey,value,bob\n", "key=value"),
+            ("key,value,by\nvalue,key,by\n", "error: line 2: this header"),
+            ("key,value\nkey,value,type\n", "error: line 2: this header"),
             (
                 "key,value\na,1\nvalue,key\n2,b\n",
                 "error: line 3: this header",
@@ -378,23 +306,15 @@ mod tests {
     }
 
     #[test]
-    fn option_chooses_whether_lines_above_the_header_are_rows() {
+    fn line_above_the_header_that_can_be_a_row_needs_an_option() {
         let text = "\na,1\nkey,value\nz,2\n";
-        for (above_header, expected) in [
-            (None, "error: line 2 is above the header"),
-            (Some(AboveHeader::Rows), "a=1|z=2"),
-            (Some(AboveHeader::Title), "z=2|Ignored a title of 1 line"),
-        ] {
-            let quoting = None;
-            let actual = outcome(
-                text,
-                TableArgs {
-                    quoting,
-                    above_header,
-                },
-            );
-            assert!(actual.starts_with(expected), "{actual}");
-        }
+        let mut args = TableArgs::default();
+        assert!(outcome(text, args).starts_with("error: line 2 is above the header"));
+        args.skip_title = true;
+        assert!(outcome(text, args).starts_with("z=2|Ignored a title of 1 line"));
+
+        let sorted = format!("{}key,value\n", "a,1\n".repeat(HEAD_LEN));
+        assert!(outcome(&sorted, args).contains("move the header to the top"));
     }
 
     #[test]
@@ -405,36 +325,37 @@ mod tests {
             ("key,value\na,1", "a=1"),
             ("EXPORT\na,ho", "rejected a"),
             ("EXPORT\na,ho\n", "rejected a"),
-            ("EXPORT\na,1\r\nb,2\r\n", "a=1|b=2"),
-            ("key\tvalue\texpires_at\na\t1\nb\t2\n", "a=1|b=2"),
-            ("key\tvalue\tnote\r\na\t1\r\nb\t2\r\n", "a=1|b=2"),
-            ("key\tvalue\tnote\na\t1\nb\t2\n", "error: the row `a`"),
+            ("EXPORT\na,ho\nb,2,,,,,,,\n", "rejected a|b=2"),
+            ("EXPORT\na,1\r\nb,2\r\n", "rejected a|rejected b"),
+            ("key,value,key_type,own,note\na,1,,true\n", "a=1"),
+            ("key\tvalue\tauthor\na\t1\nb\t2\n", "a=1|b=2"),
             ("key\tvalue\na\tone\ntwo\n", "error: line 3"),
         ]);
     }
 
     #[test]
-    fn tsv_keeps_its_quotation_marks_and_its_rows() {
+    fn tsv_with_one_reading_needs_no_option() {
         assert_outcomes(&[
-            ("key\tvalue\na\t\"Tea\" by Ann\n", "a=\"Tea\" by Ann"),
-            ("key\tvalue\na\t\"open\nb\t2\n", "a=\"open|b=2"),
             ("key\tvalue\na\t5\" \\o/\n", "a=5\" \\o/"),
-            ("key\tvalue\na\t\"5\"\" C:\\new\"\n", "a=5\" C:\\new"),
-            ("key\tvalue\tnote\na\t\"one\ntwo\"\tx\n", "a=one\ntwo"),
-            ("key\tvalue\na\t\"one\ttwo\"\n", "a=one\ttwo"),
             ("\"key\"\t\"value\"\n\"a\"\t\"\\n\"\n", "a=\\n"),
+            ("key\tvalue\tkey_type\town\na\t\"1\"\t\tTRUE\n", "a=1"),
         ]);
     }
 
     #[test]
     fn option_chooses_the_quoting_if_the_file_leaves_it_open() {
+        let unclosed = "error: line 3: a cell starts with a quotation mark";
         for (rows, quoting, expected) in [
             ("a\t\"Tea\"\n", "csv", "a=Tea"),
-            ("a\t\"Tea\"\n", "none", "a=\"Tea\""),
+            ("a\t\"5\"\"\tC:\\new\nx\"\n", "csv", "a=5\"\tC:\\new\nx"),
+            ("a\t\"hot, green\"\nb\t\"black, str", "csv", unclosed),
+            ("a\t\"Tea\" by Ann\n", "none", "a=\"Tea\" by Ann"),
             ("a\t\"open\nb\tclose\"\n", "none", "a=\"open|b=close\""),
-            ("a\t\"\"\"\"\nb\t\"\n", "none", "a=\"\"\"\"|b=\""),
+            ("a\t\"\"\"Doc\"\"\"\n", "none", "a=\"\"\"Doc\"\"\""),
+            ("a\t\"Roses\nare red\"\n", "none", "error: line 3"),
             ("a\tC:\\new\n", "none", "a=C:\\new"),
             ("a\t\"x\" \\\\\\t\\n\n", "backslash", "a=\"x\" \\\t\n"),
+            ("a\t1\\n2\nb\t\\N\n", "backslash", "error: line 3"),
         ] {
             let text = format!("key\tvalue\n{rows}");
             let mut args = TableArgs::default();
@@ -444,7 +365,7 @@ mod tests {
                 "{refusal}"
             );
             args.quoting = Quoting::from_str(quoting, false).ok();
-            assert_eq!(outcome(&text, args), expected);
+            assert_outcome(&text, args, expected);
         }
     }
 }

@@ -13,6 +13,9 @@ const PIECES: [&str; 15] = [
     "\n",
 ];
 
+/// A text that CSV does not quote, so that only the missing cells show a cut in it.
+const PLAIN: &str = "Quite hot";
+
 type Rows = Map<String, Value>;
 
 /// A linear congruential generator.
@@ -31,7 +34,10 @@ impl Random {
             let middle: String = (0..3).map(|_| pieces[self.below(pieces.len())]).collect();
             let end = ["y", "y\""][self.below(2)];
             let key = format!("{}{index}{name}", ["a", "z"][index % 2]);
-            (key, json!(format!("{start}{middle}{end}")))
+            match index {
+                2 => (key, json!(PLAIN)),
+                _ => (key, json!(format!("{start}{middle}{end}"))),
+            }
         };
         (0..ROWS).map(row).collect()
     }
@@ -146,14 +152,21 @@ fn with_exports(check: impl Fn(&mut Checker, &mut Random, &str, [String; 2])) {
 }
 
 #[test]
-fn sorted_export_gives_all_its_rows() {
+fn sorted_export_gives_all_its_rows_or_asks_for_the_header() {
     with_exports(|checker, _, format, [export, _]| {
+        let options = format!("--format {format}");
         let mut lines: Vec<_> = export.split_inclusive('\n').collect();
         lines.sort_unstable();
-        let sorted = lines.concat();
+        let counts = checker.import(lines.concat().as_bytes(), &options);
         match format {
-            "json" => assert!(checker.import(sorted.as_bytes(), "--format json").is_err()),
-            _ => checker.import_whole(&sorted, ROWS, format, "--above-header rows"),
+            "json" => assert!(counts.is_err()),
+            "jsonl" => assert_eq!(counts, Ok([ROWS; 2])),
+            _ => {
+                assert!(counts.unwrap_err().contains("move the header to the top"));
+                lines.sort_by_key(|line| !export.starts_with(line));
+                let counts = checker.import(lines.concat().as_bytes(), &options);
+                assert_eq!(counts, Ok([ROWS; 2]));
+            }
         }
     });
 }
@@ -185,6 +198,26 @@ fn cut_export_accounts_for_each_row_that_has_begun() {
                     _ => lines.saturating_sub(1),
                 };
                 assert_eq!(total, expected);
+            }
+        }
+    });
+}
+
+#[test]
+fn cut_export_that_is_sorted_or_joined_has_no_other_values() {
+    with_exports(|checker, random, format, [export, other]| {
+        let anywhere = export.floor_char_boundary(random.below(export.len()));
+        for len in [export.find(PLAIN).unwrap() + 3, anywhere] {
+            let cut = &export[..len];
+            // The descending order moves the fragment from the end, and `sort` ends its line.
+            let mut lines: Vec<_> = cut.lines().collect();
+            let header_len = usize::from(format.ends_with("sv")).min(lines.len());
+            lines[header_len..].sort_unstable_by(|a, b| b.cmp(a));
+
+            let sorted = lines.join("\n") + "\n";
+            for file in [sorted, format!("{cut}{other}"), format!("{cut}\n{other}")] {
+                // A refusal is right too. The checker compares whatever is stored.
+                let _ = checker.import(file.as_bytes(), &format!("--format {format}"));
             }
         }
     });

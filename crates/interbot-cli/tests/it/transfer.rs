@@ -161,6 +161,9 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
         "dump.json",
         json!({ "a": "tea ".repeat(12_000_000) }).to_string(),
     );
+    bot.write("cut.json", format!("{{{}", "\"a\":1,".repeat(2_000_000)));
+    let rows = "{\"key\":\"a\",\"value\":1}\n".repeat(600_000);
+    bot.write("cut.jsonl", rows + "{");
     let image = std::fs::File::create(bot.path("image")).unwrap();
     image.set_len(2 << 30).unwrap();
 
@@ -170,6 +173,8 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
         ("import-facts log", "no factoids"),
         ("import notes map", "--format json"),
         ("import notes dump.json", "1 entry was not"),
+        ("import notes cut.json", "EOF"),
+        ("import notes cut.jsonl", "EOF"),
         ("import notes image", "longer than"),
     ] {
         // The log and the dump have about 50 MB.
@@ -185,7 +190,7 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
 fn karma_of_two_spellings_is_added_up_once() {
     let bot = TestBot::create("ann");
     bot.write("karma.json", r#"{"Bob": 2, "tea": 1, "bob": 640}"#);
-    for expected in [[3, 0, 0], [0, 3, 0]] {
+    for expected in [[2, 1, 0], [0, 3, 0]] {
         let report = bot.json("import chat-karma karma.json");
         assert_eq!(counts(&report), json!(expected));
         assert_eq!(bot.run("get chat-karma bob"), "642\n");
@@ -204,6 +209,7 @@ fn score_with_two_spaces_is_found_or_rejected_and_any_channel_is_exported() {
     bot.write("karma.json", scores.to_string());
     let report = bot.fails("import chat-karma karma.json", 2, "1 entry was not");
     assert!(report.contains("rejected `green  tea`"), "{report}");
+    assert!(report.contains("; write one space"), "{report}");
 
     let score = |bot: &TestBot, params: Value| bot.json(&format!("rpc chat.karma '{params}'"));
     let mut added = json!({ "key": "joe", "channel": "Tea room", "amount": 5 });
