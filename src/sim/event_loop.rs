@@ -292,9 +292,11 @@ impl Network {
         let now = self.now;
         let stream = self.streams.get_mut(index)?;
         let from = stream.ends[side];
-        let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives| {
-            self.queue.push(arrives, SimEvent::arrival(index, side));
-        });
+        let mut lines = self.topology.lines(from.bot, stream.ends[1 - side].bot);
+        let accepted =
+            stream.pipes[side].pump(now, written, &mut lines, &mut self.rng, |arrives| {
+                self.queue.push(arrives, SimEvent::arrival(index, side));
+            });
 
         if accepted == 0 || !from.alive {
             return None;

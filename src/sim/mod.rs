@@ -105,7 +105,7 @@
 //!
 //! | Component | Model | Faults |
 //! | --- | --- | --- |
-//! | Network | ordered streams with [latency, bandwidth and backpressure](PathConfig) | partitions, one-way blocks, resets, address changes, [wrong routes](AddressRoute) |
+//! | Network | ordered streams with [latency, bandwidth and backpressure](PathConfig), and [lines](Network::set_downlink) that the streams of a bot share | partitions, one-way blocks, resets, address changes, [wrong routes](AddressRoute) |
 //! | Disk | key-value store whose writes complete in order after a delay | lost and torn writes, full or stalled disk, restore from backup, total loss |
 //! | Clocks | a monotonic and a wall clock per host | jumps, drift, offsets |
 //! | Process | one node and its application, which take no CPU time | crashes at each [`FaultPoint`], pauses, restarts |

@@ -1,10 +1,11 @@
-//! Latency and bandwidth of a network path.
+//! Latency and bandwidth of a network path, and the lines that the paths of one host share.
 
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::Random;
+use crate::time::Instant;
 
 /// A distribution of one-way network latencies, which the simulator samples for each write to a
 /// connection.
@@ -68,7 +69,8 @@ impl Latency {
 pub struct PathConfig {
     /// One-way latency.
     pub latency: Latency,
-    /// Bandwidth in bytes per second, or `None` for unlimited.
+    /// Bandwidth of each connection in bytes per second, or `None` for unlimited. For a limit that
+    /// the connections of a bot share, see [`Network::set_downlink`](super::Network::set_downlink).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u32>,
     /// The number of bytes in flight on a simulated connection at which the writer blocks. This
@@ -112,10 +114,31 @@ impl PathConfig {
 
     /// Returns how long it takes to transmit `bytes` bytes at the network path's bandwidth.
     pub(super) fn transmission_time(&self, bytes: usize) -> Duration {
-        let nanos =
-            |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));
-        Duration::from_nanos(self.bytes_per_second.map_or(0, nanos))
+        transmission_time(bytes, self.bytes_per_second)
     }
+}
+
+/// One direction of a host's line. All connections of the host share one queue for it, as at a
+/// router with a large buffer.
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    /// Bandwidth in bytes per second, or `None` for unlimited.
+    pub(super) bytes_per_second: Option<u32>,
+    /// When the bytes that are queued so far will have passed.
+    free_at: Instant,
+}
+
+impl Line {
+    /// Queues `bytes` bytes, and returns when they will have passed.
+    pub(super) fn transmit(&mut self, now: Instant, bytes: usize) -> Instant {
+        self.free_at = self.free_at.max(now) + transmission_time(bytes, self.bytes_per_second);
+        self.free_at
+    }
+}
+
+fn transmission_time(bytes: usize, bytes_per_second: Option<u32>) -> Duration {
+    let nanos = |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));
+    Duration::from_nanos(bytes_per_second.map_or(0, nanos))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::path::PathConfig;
+use super::path::{Line, PathConfig};
 use crate::crypto::Random;
 use crate::node::LinkId;
 use crate::time::Instant;
@@ -69,11 +69,13 @@ impl Pipe {
     /// Appends `written` to the writes waiting on a simulated connection, transmits waiting writes
     /// while the socket buffer has space, and returns the number of bytes transmitted.
     ///
-    /// `on_accepted` is called with the arrival time of each accepted write.
+    /// The bytes also pass `lines`, which they share with other connections. `on_accepted` is
+    /// called with the arrival time of each accepted write.
     pub(super) fn pump(
         &mut self,
         now: Instant,
         written: Option<Bytes>,
+        lines: &mut [&mut Line],
         rng: &mut Random,
         mut on_accepted: impl FnMut(Instant),
     ) -> usize {
@@ -87,11 +89,11 @@ impl Pipe {
                     .as_mut()
                     .and_then(|queues| queues.backlog.pop_front())
             {
-                on_accepted(self.accept(now, bytes, rng));
+                on_accepted(self.accept(now, bytes, lines, rng));
             }
         } else if let Some(bytes) = written {
             if self.has_room() {
-                on_accepted(self.accept(now, bytes, rng));
+                on_accepted(self.accept(now, bytes, lines, rng));
             } else {
                 self.queues.get_or_insert_default().backlog.push_back(bytes);
             }
@@ -131,11 +133,20 @@ impl Pipe {
     }
 
     /// Transmits `bytes`, and returns when they arrive.
-    fn accept(&mut self, now: Instant, bytes: Bytes, rng: &mut Random) -> Instant {
+    fn accept(
+        &mut self,
+        now: Instant,
+        bytes: Bytes,
+        lines: &mut [&mut Line],
+        rng: &mut Random,
+    ) -> Instant {
         self.in_flight_bytes += bytes.len();
-        // The transmission begins when the previous one has ended. The bytes then take one latency,
-        // but never overtake earlier ones.
+        // The transmission begins when the previous one has ended, and lasts until the bytes have
+        // passed the lines too. They then take one latency, but never overtake earlier ones.
         self.free_at = self.free_at.max(now) + self.path.transmission_time(bytes.len());
+        for line in lines {
+            self.free_at = self.free_at.max(line.transmit(now, bytes.len()));
+        }
         self.last_arrival = self
             .last_arrival
             .max(self.free_at + self.path.latency.sample(rng));

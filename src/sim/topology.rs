@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::network::BotRef;
-use super::path::{Latency, PathConfig};
+use super::path::{Latency, Line, PathConfig};
 use super::routes::AddressRoute;
 
 /// The network between the hosts, which are identified by the indices of their bots.
@@ -14,6 +14,10 @@ pub(super) struct Topology {
     default_path: PathConfig,
     /// The paths that override the default, by `(from, to)`.
     paths: BTreeMap<(usize, usize), PathConfig>,
+    /// The line on which each bot sends.
+    uplinks: Vec<Line>,
+    /// The line on which each bot receives.
+    downlinks: Vec<Line>,
     /// The addresses whose route is not the default.
     routes: BTreeMap<String, AddressRoute>,
     /// The partition number of each bot. Only bots with the same number can communicate.
@@ -26,6 +30,8 @@ impl Topology {
     /// Adds a host to the partition of the bots that [`partition`](Self::partition) has not listed.
     pub(super) fn add_host(&mut self) {
         self.partitions.push(0);
+        self.uplinks.push(Line::default());
+        self.downlinks.push(Line::default());
     }
 
     pub(super) fn default_latency(&self) -> Latency {
@@ -46,6 +52,19 @@ impl Topology {
 
     pub(super) fn set_path(&mut self, from: usize, to: usize, path: PathConfig) {
         self.paths.insert((from, to), path);
+    }
+
+    /// Returns the lines that bytes from `from` to `to` pass.
+    pub(super) fn lines(&mut self, from: usize, to: usize) -> [&mut Line; 2] {
+        [&mut self.uplinks[from], &mut self.downlinks[to]]
+    }
+
+    pub(super) fn set_uplink(&mut self, bot: usize, bytes_per_second: Option<u32>) {
+        self.uplinks[bot].bytes_per_second = bytes_per_second;
+    }
+
+    pub(super) fn set_downlink(&mut self, bot: usize, bytes_per_second: Option<u32>) {
+        self.downlinks[bot].bytes_per_second = bytes_per_second;
     }
 
     /// Returns the route that was set for `address`, or `None` if it has the default one.

@@ -245,6 +245,36 @@ fn bandwidth_limit_delays_delivery() {
 }
 
 #[test]
+fn connections_of_a_bot_share_its_line_in_each_direction() {
+    for is_uplink in [false, true] {
+        let mut net = Network::new(6);
+        let bots = net.open_fixed("test", 3, unlisted);
+        net.dial(bots[1], bots[0]);
+        net.dial(bots[2], bots[0]);
+        net.run_for(10 * SECOND);
+        make_eager(&mut net, &bots);
+
+        // Two copies of a post, or two posts, take 5 s each.
+        let receivers = if is_uplink {
+            net.set_uplink(bots[0], Some(1_000));
+            net.publish(bots[0], &[7; 5_000]);
+            &bots[1..]
+        } else {
+            net.set_downlink(bots[0], Some(1_000));
+            net.publish(bots[1], &[7; 5_000]);
+            net.publish(bots[2], &[7; 5_000]);
+            &bots[..1]
+        };
+        for expected in 0..=2 {
+            net.run_for(4 * SECOND);
+            let posts = receivers.iter().flat_map(|bot| net.posts(*bot));
+            let delivered = posts.filter(|post| post.body().len() == 5_000).count();
+            assert_eq!(delivered, expected, "uplink: {is_uplink}");
+        }
+    }
+}
+
+#[test]
 fn each_bot_delivers_only_one_of_two_conflicting_posts_with_same_id() {
     let (mut net, bots) = star(7, 4, Attack::Equivocator);
     net.dial(bots[3], bots[1]);
