@@ -159,8 +159,8 @@ pub(super) enum Outgoing {
 }
 
 impl PushQueue {
-    /// Queues a new entry for pushing to all neighbours except `from`. A `blob` must fit in the same
-    /// message.
+    /// Queues a new entry for pushing to all neighbours except `from`. A `blob` must fit in the
+    /// same message.
     pub(super) fn push(
         &mut self,
         signed: SignedEntry,
