@@ -140,7 +140,7 @@ impl Departure {
     ) -> Result<(), Error> {
         let now = cx.core.now();
         let replica = cx.core.replica();
-        if self.bytes != replica.synced_bytes() {
+        if self.bytes != replica.synced_bytes() && !replica.has_offered(self.holding) {
             self.bytes = replica.synced_bytes();
             self.progress_at = now.instant;
         }

@@ -53,8 +53,8 @@ fn departure_without_a_confirmation_fails_unless_it_is_forced() {
     for (fault, cause, limit) in [
         ("stop", "no link", MINUTE / 2),
         ("clock", "clocks", MINUTE / 2),
-        ("silence", "in time", 2 * MINUTE),
-        // The same entries are sent again and again, which looks like progress.
+        ("refusal", "in time", 2 * MINUTE),
+        // No session is completed, and each new attempt looks like progress.
         ("full disk", "in time", HOUR + MINUTE),
     ] {
         Sim::run(1, async |sim| {
@@ -65,7 +65,7 @@ fn departure_without_a_confirmation_fails_unless_it_is_forced() {
             sim.sleep(MINUTE).await;
             match fault {
                 "stop" => sim.stop(&ann).await,
-                "silence" => sim.corrupt(&ann, Attack::Scripted),
+                "refusal" => sim.corrupt(&ann, Attack::Scripted),
                 "full disk" => sim.fill_disk(&ann, DAY),
                 _ => {}
             }

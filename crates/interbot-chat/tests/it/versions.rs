@@ -486,7 +486,7 @@ fn bot_that_has_missed_a_forget_hides_the_text_too() {
                 assert!(!reply.contains("hunter2"), "{command}: {reply}");
             }
         }
-        assert_contains(bob.ask("eve", "undo wiki").await, "only a trusted user");
+        assert_contains(bob.ask("eve", "undo wiki").await, "Only a trusted user");
         assert_contains(ann.ask("dan", "undo tea").await, "hot");
     });
 }

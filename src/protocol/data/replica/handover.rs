@@ -83,6 +83,12 @@ impl Replica {
         !self.peers.is_empty()
     }
 
+    /// Returns `true` if every neighbour has been offered all of `holding`. Whatever is sent after
+    /// that is newer, or has been refused before.
+    pub(crate) fn has_offered(&self, holding: Holding) -> bool {
+        self.neighbours.have_all_completed(holding.at)
+    }
+
     /// Returns the bytes that this bot has sent or received to make its replica equal to a
     /// neighbour's. Comparisons and promptly pushed entries do not count, because they never end.
     pub(crate) const fn synced_bytes(&self) -> u64 {
