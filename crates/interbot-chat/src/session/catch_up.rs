@@ -18,6 +18,8 @@ const RETURN_PERIOD: Duration = Duration::from_secs(60);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same while it is downloading, as after a partition.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// A wait in vain also counts for a call that follows within this time, so a burst waits only once.
+const BURST_GAP: Duration = Duration::from_secs(60);
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(200);
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// A longer time between two ticks means that the host has slept.
@@ -29,6 +31,14 @@ pub(super) struct Uptime {
     since: Duration,
     last_tick: Option<Duration>,
     is_watched: bool,
+    /// Set if the last call of [`Chat::catch_up`] went ahead without a confirmation.
+    vain_wait: Option<VainWait>,
+}
+
+#[derive(Clone, Copy)]
+struct VainWait {
+    timeout: Duration,
+    ended_at: Duration,
 }
 
 impl Uptime {
@@ -50,8 +60,9 @@ impl Chat {
     /// In the first minute after the session has started or the host has slept, this waits until
     /// all members that can write have confirmed this bot's data. After that minute one
     /// confirmation suffices, and a bot without a link needs none. If its neighbours give none, it
-    /// goes ahead after 10 seconds, or after a minute while it is downloading. In a session that was
-    /// opened without [`Config::ping`](crate::Config::ping), the first call counts as its start.
+    /// goes ahead after 10 seconds, or after a minute while it is downloading. Calls that follow
+    /// within a minute of each other do not repeat that wait. In a session that was opened without
+    /// [`Config::ping`](crate::Config::ping), the first call counts as its start.
     ///
     /// # Errors
     ///
@@ -82,22 +93,31 @@ impl Chat {
             // A sleep during this loop starts the period anew.
             let now = self.now().await?;
             let period_end = self.state().uptime.tick(now) + RETURN_PERIOD;
-            let may_go_ahead = if now < period_end {
+            let is_up_to_date = if now < period_end {
                 is_synchronised && unconfirmed.iter().all(|it| !writers.contains(&it.id))
             } else {
                 (is_synchronised && unconfirmed.len() < others.len())
                     || status.data.phase == SyncPhase::NoPeers
-                    || now >= started_at.max(period_end) + timeout
             };
-            if may_go_ahead {
+            let has_waited = self.state().uptime.vain_wait.is_some_and(|wait| {
+                wait.timeout >= timeout
+                    && period_end <= wait.ended_at
+                    && now < wait.ended_at + BURST_GAP
+            });
+            if is_up_to_date || has_waited || now >= started_at.max(period_end) + timeout {
+                let wait = VainWait {
+                    timeout,
+                    ended_at: now,
+                };
+                self.state().uptime.vain_wait = (!is_up_to_date).then_some(wait);
                 return Ok(());
             }
             bot.sleep(COMPARISON_INTERVAL).await?;
         }
     }
 
-    /// Starts to read the clock regularly, so that a gap reveals a sleep. Sessions that never catch
-    /// up are spared this, because it wakes them although they are idle.
+    /// Starts to read the clock regularly, so that a gap reveals a sleep. That wakes an idle session,
+    /// so one without `ping` starts only when it first catches up.
     pub(super) fn watch_uptime(&self) {
         if std::mem::replace(&mut self.state().uptime.is_watched, true) {
             return;

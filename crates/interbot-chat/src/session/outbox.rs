@@ -62,6 +62,8 @@ pub(super) struct Item {
     pub(super) sender: Option<VisitorId>,
     /// `true` if the item is withdrawn when its claim is released, because it will be offered again.
     pub(super) needs_claim: bool,
+    /// `true` once the integration has got one of the events.
+    pub(super) has_begun: bool,
 }
 
 impl Item {
@@ -112,6 +114,13 @@ impl Outbox {
         items.map(|item| &mut item.claims)
     }
 
+    /// Drops the items that will be offered again, unless a part of them has been sent.
+    pub(super) fn withdraw_waiting(&mut self) {
+        for queue in &mut self.queues {
+            queue.retain(|item| !item.needs_claim || item.has_begun);
+        }
+    }
+
     /// Releases all claims on unsent output.
     pub(super) fn close(&mut self) {
         self.sending.drain(..).for_each(Claim::complete);
@@ -131,6 +140,7 @@ impl Outbox {
 
         let item = queue.front_mut()?;
         let event = item.events.pop_front();
+        item.has_begun = true;
         let sender = item.sender;
         if item.events.is_empty() {
             // The claims are completed only when this last event has been carried out.
@@ -286,7 +296,7 @@ impl Chat {
                 events,
                 needs_claim: claim.as_ref().is_some_and(Claim::needs_pong),
                 claims: claim.into_iter().collect(),
-                sender: None,
+                ..Item::default()
             },
         );
     }

@@ -13,8 +13,10 @@ use interbot::api::{self, Error, MemberStatus};
 use interbot::client::Pending;
 
 use super::Chat;
+use super::backoff::Backoff;
 use super::claim::{CLAIM_TIMEOUT, Claim, Outcome, Stage, Task};
 use super::turns::TurnQueue;
+use crate::message::Event;
 use crate::text::fold_channel;
 
 const NAMESPACE: &str = "chat-said";
@@ -24,8 +26,9 @@ const MEMORY: Duration = Duration::from_hours(90 * 24);
 const MARKER_LIFETIME: Duration = Duration::from_hours(120 * 24);
 /// More than a marker takes of a bot's quota, in bytes.
 const MARKER_SIZE: u64 = 1_024;
-/// How long a bot offers no line to a channel in which one has failed.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// How long a bot remembers a finished claim. That stands in for a marker that cannot arrive, as
+/// between bots whose clocks differ, so it must outlast the time between two polls of a feed.
+const CLAIM_RETENTION: Duration = Duration::from_hours(1);
 
 /// The channels that the bot is in, by case-folded name.
 #[derive(Default)]
@@ -33,15 +36,15 @@ pub(super) struct Joined(BTreeMap<String, JoinedChannel>);
 
 #[derive(Default)]
 struct JoinedChannel {
-    retry_at: Duration,
+    backoff: Backoff,
     /// Keeps the lines in their order, and the bot from winning more than one at a time.
     turns: TurnQueue,
 }
 
 impl Joined {
-    /// Also ends the delay after a failed line, because the bot's privileges may have changed.
+    /// Also ends the delays after failed lines, because the bot's privileges may have changed.
     pub(super) fn insert(&mut self, channel: &str) {
-        self.0.entry(fold_channel(channel)).or_default().retry_at = Duration::ZERO;
+        self.0.entry(fold_channel(channel)).or_default().backoff = Backoff::default();
     }
 
     pub(super) fn remove(&mut self, channel: &str) {
@@ -61,6 +64,7 @@ impl Joined {
 struct Saying {
     chat: Chat,
     channel: String,
+    key: String,
     text: String,
     /// The key of the marker.
     marker: String,
@@ -72,19 +76,21 @@ impl Chat {
     /// been said costs one local read. It is remembered for 90 days after the last call.
     ///
     /// Returns `true` if the server has accepted the text, from any bot and at any time. `false`
-    /// means that the caller should try again later: this bot is not in the channel, has failed
-    /// there within 30 seconds, cannot write to the shared data, or has waited 20 seconds for
-    /// another bot. It is in the channels that were reported to [`handle_join`](Self::handle_join)
-    /// or [`update_channel`](Self::update_channel) since its last disconnection.
+    /// means that the caller should try again later: this bot is not in the channel, is pausing
+    /// after a failure, cannot write to the shared data, or has waited 20 seconds for another bot.
+    /// Go on with other keys, because a server may refuse one text for ever. The bot is in the
+    /// channels that were reported to [`handle_join`](Self::handle_join) or
+    /// [`update_channel`](Self::update_channel) since its last disconnection.
     ///
     /// The bot first [catches up](Self::catch_up), which can take a minute after a start. The text
-    /// is sent like an [announcement](Self::announce), and followed by an
-    /// [`Event::Ping`](crate::Event::Ping), whose answer may take another minute. An empty text only
-    /// marks the key as said. Dropping the future withdraws the text only while earlier calls for
-    /// the channel are under way.
+    /// is sent like an [announcement](Self::announce), in at most four lines, and followed by an
+    /// [`Event::Ping`], whose answer may take another minute. An empty text only marks the key as
+    /// said. Dropping the future withdraws the text only while earlier calls for the channel are
+    /// under way.
     ///
     /// A text can be repeated during a partition, if its bot or connection fails just after sending
-    /// it, or if all bots that know of it stay off.
+    /// it, if the server refuses any line in the channel just then, or if all bots that know of it
+    /// stay off.
     ///
     /// # Errors
     ///
@@ -103,6 +109,7 @@ impl Chat {
         let saying = Saying {
             chat: self.clone(),
             channel: channel.into(),
+            key: key.into(),
             text: text.into(),
             marker: blake3::hash(subject.as_bytes()).to_hex()[..32].into(),
         };
@@ -169,12 +176,12 @@ impl Saying {
         self.chat
             .queue_announcement(&self.channel, &self.text, Some(claim));
         let Ok(claim) = accepted.await else {
-            let now = self.chat.now().await?;
-            if let Some(joined) = self.chat.state().joined.get(&self.channel) {
-                joined.retry_at = now + RETRY_DELAY;
-            }
+            self.back_off().await?;
             return self.is_said().await;
         };
+        if let Some(joined) = self.chat.state().joined.get(&self.channel) {
+            joined.backoff.record_success();
+        }
 
         // The line has been said even if the write fails, so no other bot may take over.
         let marked = self.mark().await;
@@ -182,16 +189,32 @@ impl Saying {
         marked.map(|()| true)
     }
 
+    async fn back_off(&self) -> Result<(), Error> {
+        let now = self.chat.now().await?;
+        let mut state = self.chat.state();
+        if let Some(joined) = state.joined.get(&self.channel) {
+            let delay = joined.backoff.record_failure(&self.marker, now).as_secs();
+            let text = format!(
+                "the text for the key {:?} has failed in {}, so this bot does not try it for {delay} seconds",
+                self.key, self.channel
+            );
+            state.emit(Event::Log { text });
+        }
+        Ok(())
+    }
+
     fn task(&self) -> Task {
         let key = format!("said {}", self.marker);
-        self.chat.task_with_key(&self.channel, key)
+        self.chat
+            .task_with_key(&self.channel, key)
+            .with_retention(CLAIM_RETENTION)
     }
 
     async fn can_speak(&self) -> Result<bool, Error> {
         let now = self.chat.now().await?;
         let mut state = self.chat.state();
         let joined = state.joined.get(&self.channel);
-        Ok(joined.is_some_and(|joined| joined.retry_at <= now))
+        Ok(joined.is_some_and(|joined| joined.backoff.allows(&self.marker, now)))
     }
 
     /// A bot that cannot write the marker would repeat the line at every call.

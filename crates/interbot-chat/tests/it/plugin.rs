@@ -19,6 +19,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(50);
 pub(crate) enum Connection {
     Working,
     Muted,
+    /// The server refuses each line that contains `darn`.
+    Filtered,
     /// The user `ann` accepts no private message from the bot.
     Blocked,
     /// No line leaves the bot's queue, as when it is frozen.
@@ -177,7 +179,10 @@ impl IrcBot {
 
     fn send(&self, text: String, receipt: u64) {
         match self.connection.get() {
-            Connection::Working => self.said.borrow_mut().push(text),
+            Connection::Filtered if text.contains("darn") => {
+                self.respond(|chat| chat.handle_refusal(CHANNEL));
+            }
+            Connection::Working | Connection::Filtered => self.said.borrow_mut().push(text),
             Connection::Muted => self.respond(|chat| chat.handle_refusal(CHANNEL)),
             Connection::Blocked => self.respond(|chat| chat.handle_refusal("ANN")),
             Connection::Stalled => return,

@@ -153,11 +153,114 @@ fn bot_whose_clock_is_wrong_causes_no_repetition() {
             assert_matches!(assert_said_once(&sim, &bots, "tea").await, 0..=13);
 
             // The claim is forgotten by then.
-            sim.sleep(seconds(300)).await;
+            sim.fast_forward(DAY).await;
             assert!(say(&bots[0], "tea").await && say(&bots[1], "tea").await);
             assert_eq!(said(&bots, 30).await, [""; 0]);
         });
     }
+}
+
+#[test]
+fn burst_waits_once_for_a_confirmation_that_cannot_come() {
+    Sim::run(1, async |sim| {
+        let bots = joined_bots(&sim, ["ann", "bob"]).await;
+        let fault = Fault::SetClockOffset { seconds: -7_200 };
+        sim.inject(&bots[1].bot, fault).await;
+        sim.sleep(seconds(60)).await;
+
+        // Bob's bot polls the feed five minutes after Ann's.
+        let keys: Vec<_> = (0..15).map(|number| format!("item {number}")).collect();
+        for bot in &bots {
+            let start = sim.now();
+            for key in &keys {
+                assert!(say(bot, key).await);
+            }
+            assert_matches!(sim.now().since(start).as_secs(), 0..=45);
+            sim.sleep(seconds(300)).await;
+        }
+        assert_eq!(said(&bots, 0).await, keys);
+
+        let start = sim.now();
+        bots[1].chat.catch_up().await.unwrap();
+        assert_eq!(sim.now().since(start).as_secs(), 10, "a new burst waits");
+    });
+}
+
+#[test]
+fn refused_texts_do_not_hold_up_the_others() {
+    Sim::run(1, async |sim| {
+        let bots = joined_bots(&sim, ["ann"]).await;
+        bots[0].connection.set(Connection::Filtered);
+        for round in 0..20 {
+            for key in ["darn 1", "darn 2"] {
+                assert!(!say(&bots[0], key).await);
+            }
+            if round == 0 {
+                // Two new texts have failed, so the bot may be muted.
+                sim.sleep(seconds(45)).await;
+            }
+            let item = format!("item {round}");
+            assert!(say(&bots[0], &item).await, "{item} is held up");
+            assert_eq!(said(&bots, 60).await, [item]);
+        }
+        let names_key = |it: &Event| matches!(it, Event::Log { text } if text.contains("darn 2"));
+        assert!(bots[0].events.borrow().iter().any(names_key));
+    });
+}
+
+#[test]
+fn partly_refused_text_is_tried_ever_more_rarely() {
+    Sim::run(1, async |sim| {
+        let bots = joined_bots(&sim, ["ann"]).await;
+        bots[0].connection.set(Connection::Filtered);
+        for _ in 0..240 {
+            assert!(!say(&bots[0], "headline\ndarn").await);
+            sim.sleep(seconds(15)).await;
+        }
+        assert_eq!(said(&bots, 0).await, ["headline"; 7]);
+    });
+}
+
+#[test]
+fn muted_bot_tries_rarely_however_many_keys_it_has() {
+    Sim::run(1, async |sim| {
+        let [ann] = joined_bots(&sim, ["ann"]).await;
+        ann.connection.set(Connection::Muted);
+        for number in 0..120 {
+            assert!(!say(&ann, &format!("item {}", number % 20)).await);
+            sim.sleep(seconds(1)).await;
+        }
+        let events = ann.events.borrow();
+        let lines = events.iter().filter(|it| matches!(it, Event::Say(_)));
+        assert_eq!(lines.count(), 4);
+    });
+}
+
+#[test]
+fn text_counts_although_its_lines_have_stalled() {
+    for lines in [&["one", "two"][..], &["one", "two", "three", "four"]] {
+        Sim::run(1, async |sim| {
+            let bots = joined_bots(&sim, ["ann"]).await;
+            bots[0].line_interval.set(seconds(5));
+            assert!(say(&bots[0], &lines.join("\n")).await);
+            assert_eq!(said(&bots, 30).await, lines);
+        });
+    }
+}
+
+#[test]
+fn call_ends_if_its_line_is_never_sent() {
+    Sim::run(1, async |sim| {
+        let [ann] = joined_bots(&sim, ["ann"]).await;
+        ann.connection.set(Connection::Stalled);
+        let recover = async {
+            // The line is lost by then, but a `PING` would be answered.
+            sim.sleep(seconds(3)).await;
+            ann.connection.set(Connection::Working);
+        };
+        let (result, ()) = join(sim.timeout(seconds(70), say(&ann, "tea")), recover).await;
+        assert_eq!(result, Some(false));
+    });
 }
 
 #[test]
@@ -168,8 +271,8 @@ fn call_ends_if_no_pong_ever_comes() {
         let result = sim.timeout(seconds(70), say(&ann, "tea")).await;
         assert_eq!(result, Some(false));
         sim.sleep(seconds(1)).await;
-        let last = ann.events.borrow().last().cloned();
-        assert_matches!(last, Some(Event::Log { text }) if text.contains("no PONG"));
+        let is_cause = |it: &Event| matches!(it, Event::Log { text } if text.contains("no PONG"));
+        assert!(ann.events.borrow().iter().any(is_cause));
 
         ann.connection.set(Connection::Working);
         assert!(!say(&ann, "tea").await, "the bot tries again too soon");
