@@ -140,6 +140,16 @@ class TwoBots(BotTest):
         items.append(("3", "toast"))
         self.assertEqual(await self.next_lines(1), ["toast"])
 
+    async def test_feed_recipe_outlasts_a_failed_fetch_and_an_item_that_is_not_said(self) -> None:
+        chat = AsyncMock(**{"say_once.return_value": False})
+        fetch = AsyncMock(side_effect=[OSError(), [("1", "darn"), ("2", "tea")]])
+        self.addCleanup(asyncio.create_task(recipe(FEED, "announce")(chat, fetch)).cancel)
+
+        async def has_offered_both() -> bool:
+            return call("#tea", "feed 2", "tea") in chat.say_once.await_args_list
+
+        await until(has_offered_both)
+
     async def test_record_recipe_acts_once_and_not_on_a_bot_that_starts_alone(self) -> None:
         take, act = recipe(TAKE_ONCE, "take"), AsyncMock()
         first_id, second_id = [await self.bots[1].log("jobs").append(job) for job in "ab"]
