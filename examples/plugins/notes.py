@@ -6,12 +6,13 @@ beside each `chat.receive`. A delivered note stays in every member's history for
 """
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import Callable
 from typing import Any
 
-from interbot import Bot, Chat
+from interbot import Bot, Chat, PermissionDeniedError
 from interbot.types import ChatMessage
 
 
@@ -50,6 +51,8 @@ class Notes:
             # A value of another shape must not hold up the other notes.
             try:
                 if is_due(note) and await self.chat.say_once(note["channel"], key, note["text"]):
-                    await self.log.remove(record.id)
+                    # A reader may not remove the note, and leaves that to the others.
+                    with contextlib.suppress(PermissionDeniedError):
+                        await self.log.remove(record.id)
             except Exception:
                 logging.exception("cannot deliver the note %s", record.id)

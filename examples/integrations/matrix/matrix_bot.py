@@ -233,8 +233,9 @@ class MatrixBot:
                     for owner in self.owners:
                         await self.private_room(owner)
                 case "say" if event.private:
-                    self.post(await self.private_room(event.target), event.text)
+                    # Creating the room can take so long that the queue would count as stalled.
                     await self.report(self.api.chat_sent, receipt=event.receipt)
+                    self.post(await self.private_room(event.target), event.text)
                 case "say":
                     msgtype = "m.emote" if event.action else "m.notice"
                     self.post(event.target, event.text, msgtype, event.in_reply_to)
