@@ -5,6 +5,7 @@ import keyvTestSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import { open } from "interbot";
 import { KeyvInterbot } from "interbot/keyv";
 import Keyv from "keyv";
+import Keyv53 from "keyv53";
 import Keyv6 from "keyv6";
 import * as test from "vitest";
 
@@ -51,7 +52,7 @@ test.it("another member reads a value, and sees it expire", async ({ expect }) =
 });
 
 // The suite is for Keyv 5.
-const VERSIONS = { 5: Keyv, 6: Keyv6 };
+const VERSIONS = { 5: Keyv, 5.3: Keyv53, 6: Keyv6 };
 const PAIRS = [
   [5, 5],
   [5, 6],
@@ -87,6 +88,12 @@ test.it.for(PAIRS)(
     }
   },
 );
+
+test.it.for([5.3, 5, 6])("Keyv %s stores many keys in its namespace", async (version, t) => {
+  await opener(`many-${version}`)(version).setMany([{ key: "bob", value: 1 }]);
+  const entries = await Array.fromAsync(ann.map(`many-${version}`).scan(""));
+  t.expect(entries.map(({ key }) => key)).toEqual(["keyv:bob"]);
+});
 
 test.it.for([5, 6])("Keyv %i gives the map a value's lifetime", async (version, { expect }) => {
   const start = Date.now();
