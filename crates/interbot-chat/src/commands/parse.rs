@@ -271,8 +271,8 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
         .and_then(|name| name.strip_suffix(')'))
     {
         Some(words) => words,
-        // A client adds a space to a nickname that it completes.
-        None if mentioned(name).is_some() => name,
+        // A client adds a space to a nickname that it completes. But `well, --` is a sentence.
+        None if mentioned(name).is_some() && !name.trim_end().ends_with(',') => name,
         None if name.contains(char::is_whitespace) => return None,
         None => name,
     };
@@ -286,20 +286,23 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
 }
 
 /// Returns the user in a mention such as `@bob`, or in a completed nickname such as `bob:` or
-/// `bob,`. The `@` of a Matrix id such as `@bob:example.org` is a part of it.
+/// `bob,`. The `@` of a Matrix id such as `@bob:example.org` is a part of it. Names such as
+/// `@types/node` and `:tea:` are no users.
 fn mentioned(text: &str) -> Option<&str> {
     let text = text.trim_end();
     let completed = text.strip_suffix([':', ',']);
     let name = completed.unwrap_or(text);
-    if name.contains(char::is_whitespace) || !name.contains(char::is_alphanumeric) {
-        return None;
-    }
+    let is_nick = |name: &str| {
+        name.contains(char::is_alphanumeric)
+            && name
+                .chars()
+                .all(|c| c.is_alphanumeric() || "-_.[]{}\\|^`".contains(c))
+    };
 
     match name.strip_prefix('@') {
-        Some(id) if id.contains(':') => Some(name),
-        Some(nick) => Some(nick),
-        // No nickname has a colon, unlike `:tea:` or `std::`.
-        None => completed.filter(|nick| !nick.contains(':')),
+        Some(id) if id.contains(':') && !id.contains(char::is_whitespace) => Some(name),
+        Some(nick) => is_nick(nick).then_some(nick),
+        None => completed.filter(|nick| is_nick(nick)),
     }
 }
 

@@ -88,7 +88,7 @@ pub(crate) async fn execute(
                 format!("Highest karma: {}.", text::list(scores, MAX_LISTED, ", "))
             }
         },
-        Command::AddKarma { key, .. } if key.folded() == fold(nick) => {
+        Command::AddKarma { key, .. } if is_name_of(&key, nick) => {
             "You cannot change your own karma.".into()
         }
         Command::AddKarma { key, amount } => {
@@ -151,6 +151,12 @@ pub(crate) async fn execute(
         }
     };
     Ok(text.into())
+}
+
+/// Returns `true` if `key` is `nick`, or the `joe` of a Matrix id such as `@joe:example.org`.
+fn is_name_of(key: &Key, nick: &str) -> bool {
+    let id = nick.strip_prefix('@').and_then(|id| id.split_once(':'));
+    key.folded() == fold(nick) || id.is_some_and(|(name, _)| key.folded() == fold(name))
 }
 
 /// Confirms that an undo has `restored` a factoid or, if that is `None`, its absence.

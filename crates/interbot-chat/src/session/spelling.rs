@@ -1,8 +1,7 @@
 //! Finds a key that was stored with the other apostrophe.
 //!
-//! Phones type `don’t` where keyboards type `don't`, and these are different keys. A command whose
-//! key does not exist refers to the other spelling if that does. This also holds for changes, so
-//! `learn` cannot hide a locked factoid behind a second one.
+//! Phones type `don’t` where keyboards type `don't`, and these are different keys. A lookup that
+//! finds nothing tries the other spelling. A change applies only to the key as it was typed.
 
 use interbot::api::Error;
 
@@ -21,50 +20,49 @@ pub(super) fn with_other_apostrophe(text: &str) -> Option<String> {
 }
 
 impl Chat {
-    /// Gives the keys of `command` the spelling under which they are stored.
+    /// Gives the key of a lookup the spelling under which it is stored. A new factoid gets that of
+    /// a locked one, so that it is refused instead of hiding that.
     pub(super) async fn respell(
         &self,
         mut command: Command,
         message: &Message,
     ) -> Result<Command, Error> {
-        let (keys, subject) = match &mut command {
-            Command::What(key)
-            | Command::Learn { key, .. }
-            | Command::Forget(key)
-            | Command::Lock(key)
-            | Command::Unlock(key) => (vec![key], Subject::Factoid),
-            Command::Alias { key, target } => (vec![key, target], Subject::Factoid),
-            Command::History(key) | Command::Undo { key, .. } => (vec![key], Subject::Versions),
-            Command::Karma(Some(key)) | Command::AddKarma { key, .. } => {
-                (vec![key], Subject::Score)
-            }
+        let (key, subject) = match &mut command {
+            Command::What(key) => (key, Subject::Factoid),
+            Command::Learn { key, .. } | Command::Alias { key, .. } => (key, Subject::Lock),
+            Command::History(key) => (key, Subject::Versions),
+            Command::Karma(Some(key)) => (key, Subject::Score),
             _ => return Ok(command),
         };
+        let Some(Ok(other)) = with_other_apostrophe(&key.to_string()).map(Key::try_from) else {
+            return Ok(command);
+        };
 
-        for key in keys {
-            if let Some(Ok(other)) = with_other_apostrophe(&key.to_string()).map(Key::try_from)
-                && !self.has(subject, key, message).await?
-                && self.has(subject, &other, message).await?
-            {
-                *key = other;
+        let (facts, karma) = (self.facts(message), self.karma(message));
+        let means_other = match subject {
+            Subject::Factoid => {
+                facts.get(key).await?.is_none() && facts.get(&other).await?.is_some()
             }
+            Subject::Lock => {
+                facts.get(key).await?.is_none()
+                    && facts.get(&other).await?.is_some_and(|fact| fact.locked)
+            }
+            Subject::Versions => {
+                facts.stored(key).await?.is_none() && facts.stored(&other).await?.is_some()
+            }
+            Subject::Score => karma.get(key).await? == 0 && karma.get(&other).await? != 0,
+        };
+        if means_other {
+            *key = other;
         }
         Ok(command)
     }
-
-    async fn has(&self, subject: Subject, key: &Key, message: &Message) -> Result<bool, Error> {
-        Ok(match subject {
-            Subject::Factoid => self.facts(message).get(key).await?.is_some(),
-            Subject::Versions => self.facts(message).stored(key).await?.is_some(),
-            Subject::Score => self.karma(message).get(key).await? != 0,
-        })
-    }
 }
 
-/// What a command looks for under its key.
-#[derive(Clone, Copy)]
+/// What a command looks for under the other spelling.
 enum Subject {
     Factoid,
+    Lock,
     /// A factoid, even if it is forgotten.
     Versions,
     Score,

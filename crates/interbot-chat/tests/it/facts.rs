@@ -352,8 +352,16 @@ fn mention_or_completed_nickname_has_the_karma_of_its_user() {
             ("@bob:tea.org: ++", "`@bob:tea.org` now has karma 2."),
             (":tea:++", "`:tea:` now has karma 1."),
             ("!karma @", "`@` has karma 0."),
+            ("@types/node++", "`@types/node` now has karma 1."),
+            ("!karma @types/node", "`@types/node` has karma 1."),
         ] {
             assert_eq!(say(&sim, &bots, "ann", line).await, [answer]);
+        }
+
+        assert!(say(&sim, &bots, "ann", "well, --").await.is_empty());
+        for vote in ["@joe++", "joe: ++", "@joe:tea.org++"] {
+            let refusal = "You cannot change your own karma.";
+            assert_eq!(say(&sim, &bots, "@joe:tea.org", vote).await, [refusal]);
         }
     });
 }
@@ -365,29 +373,35 @@ fn key_is_found_with_the_other_apostrophe() {
             let [bot] = community(&sim, ["teabot"]).await;
             bot.command(&format!("learn {stored} = just ask")).await;
             bot.command(&format!("{stored}++")).await;
+            bot.command(&format!("lock {stored}")).await;
 
             for (line, answer) in [
                 ("what KEY", "KEY = just ask"),
                 ("search KEY", "Found `KEY`."),
-                ("alias ask = KEY", "alias of `KEY`."),
-                ("lock KEY", "Locked `KEY`."),
-                ("learn KEY = spam", "`KEY` is locked."),
-                ("unlock KEY", "Unlocked `KEY`."),
-                ("forget KEY", "Forgot `KEY`."),
                 ("history KEY", "just ask"),
-                ("undo KEY", "Restored `KEY`"),
-                ("KEY++", "`KEY` now has karma 2."),
-                ("karma KEY", "`KEY` has karma 2."),
+                ("karma KEY", "`KEY` has karma 1."),
+                ("learn KEY = spam", "`KEY` is locked."),
             ] {
                 let actual = bot.command(&line.replace("KEY", typed)).await;
                 assert_contains(actual, &answer.replace("KEY", stored));
             }
 
+            // A change never reaches the other spelling.
+            bot.command(&format!("unlock {stored}")).await;
+            for (line, answer) in [
+                ("learn KEY = mine", "Learned `KEY`."),
+                ("forget KEY", "Forgot `KEY`."),
+                ("forget KEY", "There is no factoid `KEY`."),
+                ("history KEY", "mine"),
+                ("undo KEY", "Restored `KEY`"),
+                ("KEY++", "`KEY` now has karma 1."),
+            ] {
+                let actual = bot.command(&line.replace("KEY", typed)).await;
+                assert_contains(actual, &answer.replace("KEY", typed));
+            }
+
             // If both spellings exist, each keeps its own text.
-            let facts = Facts::new(&bot.bot);
-            let key = typed.parse().unwrap();
-            facts.learn(&key, "other", "ann").await.unwrap();
-            assert_contains(bot.command(&format!("what {typed}")).await, "other");
+            assert_contains(bot.command(&format!("what {typed}")).await, "mine");
             assert_contains(bot.command(&format!("what {stored}")).await, "just ask");
         });
     }
