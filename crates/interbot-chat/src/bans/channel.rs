@@ -236,12 +236,12 @@ impl BanList {
 
     /// Returns the listed masks that any member may have set for those `bans` that are active.
     pub(crate) fn shared_masks(&self, bans: &[Ban], mapping: CaseMapping) -> Vec<Mask> {
-        use Objection::{OtherNetwork, TooBroad, UnknownExtban};
+        use Objection::{Exempt, Unverifiable};
 
-        // All bots on this network have these objections. The others are only this bot's.
+        // A bot need not keep a ban that is unsafe, for example because it matches the bot itself.
         let keys: BTreeSet<&str> = bans
             .iter()
-            .filter(|ban| !matches!(ban.objection, Some(TooBroad | UnknownExtban | OtherNetwork)))
+            .filter(|ban| matches!(ban.objection, None | Some(Unverifiable | Exempt)))
             .filter(|ban| ban.active && ban.scope.includes_channel(&self.channel.name, mapping))
             .map(|ban| ban.mask.canonical())
             .collect();
