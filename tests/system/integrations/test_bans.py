@@ -259,6 +259,53 @@ def test_eggdrop_expires_only_the_operators_bans(testbed, setting):
     assert not ann.bans()
 
 
+@pytest.mark.parametrize("setting", ["ignore", "apply"])
+def test_eggdrop_and_its_scripts_remove_no_shared_ban(testbed, setting):
+    server, voters = InspIrcd(testbed), Voters(testbed)
+    timed, raw, own = [f"*!*@{host}.example" for host in ("timed", "raw", "own")]
+    friend, itself = "kim!*@127.0.0.2", "bot!*@127.0.0.1"
+    script = f"""
+        utimer 1 {{
+            adduser kim {friend}; chattr kim +f
+            newchanban {CHANNEL} {timed} script flood 0 sticky
+        }}
+        bind msg n clean clean
+        proc clean {{args}} {{
+            utimer 1 {{ killchanban {CHANNEL} {timed} }}
+            putquick "MODE {CHANNEL} -bb {raw} {own}"
+            putquick "MODE {CHANNEL} +b {own}"
+        }}
+    """
+    ann = server.ann
+    server.eggdrop("bot", bans=setting, more=script)
+    server.await_bots("bot")
+    server.user("kim", host="127.0.0.2")
+    # Joe stands in for another member. Eggdrop would accept any ban from its owner.
+    joe = server.user("joe", host="127.0.0.3")
+    ann.run(f"MODE {CHANNEL} +oobb bot joe {raw} {own}")
+    until(lambda: ann.bans() == {timed, raw, own})
+    time.sleep(QUIET_PERIOD)
+    for mask in timed, raw, itself:
+        voters.ban(mask)
+    time.sleep(QUIET_PERIOD)
+
+    since = ann.say("bot", "clean")
+    ann.expect(since, f"+b :{own}", command="MODE")
+    voters.ban(friend)
+    time.sleep(QUIET_PERIOD)
+    joe.run(f"MODE {CHANNEL} +bb {friend} {itself}")
+    ann.expect(since, itself, nick="bot", command="MODE")
+    time.sleep(QUIET_PERIOD)
+    assert ann.bans() == {timed, raw, own, friend}
+    removals = [line.text for line in ann.find(since, "-b", command="MODE")]
+    assert removals == [f"-b :{own}", f"-b :{itself}"]
+    assert not ann.find(since, "removed")
+
+    if setting == "apply":
+        voters.unban(timed)
+        until(lambda: timed not in ann.bans())
+
+
 def test_limnoria_keeps_its_bans_while_its_owner_has_not_identified(testbed, server):
     # Limnoria's wizard creates such an owner.
     dora = "user 2\n  name dora\n  hashed False\n  password oolong\n  capability owner\n\n"
