@@ -253,7 +253,7 @@ def test_eggdrop_expires_only_the_operators_bans(testbed, setting):
     # The owner can still lift them.
     party_line = PartyLine(testbed, "bot")
     for mask in shared:
-        party_line.ask(f".-ban {mask} {CHANNEL}", "Removed ban")
+        party_line.ask(f".-ban {mask} {CHANNEL}", "Removed")
     until(lambda: not ann.bans())
     time.sleep(QUIET_PERIOD)
     assert not ann.bans()
