@@ -4,7 +4,6 @@
 
 mod clocks;
 mod departures;
-mod downloads;
 mod load;
 mod model;
 mod posts;

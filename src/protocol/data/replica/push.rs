@@ -43,21 +43,12 @@ const SYNCED_PUSH_RATE: Rate = Rate {
     per_second: 8,
     burst: 64,
 };
-/// Rate limit on the bytes of the blobs that are attached to pushed entries.
-///
-/// An attached blob saves a round trip. But it bypasses the receiver's window, and may reach it
-/// from several neighbours. So the blobs must fit several times into the slowest supported line.
-const ATTACHMENT_RATE: Rate = Rate {
-    per_second: 1_000,
-    burst: 8_000,
-};
 
 /// The rate limits on the entries that are pushed to neighbours.
 #[derive(Debug)]
 pub(super) struct PushLimits {
     authors: BTreeMap<BotId, TokenBucket>,
     synced: TokenBucket,
-    attachments: TokenBucket,
     own: TokenBucket,
     own_paused_until: Instant,
 }
@@ -67,7 +58,6 @@ impl PushLimits {
         Self {
             authors: BTreeMap::new(),
             synced: TokenBucket::new(SYNCED_PUSH_RATE, now),
-            attachments: TokenBucket::new(ATTACHMENT_RATE, now),
             own: TokenBucket::new(OWN_PUSH_RATE, now),
             own_paused_until: now,
         }
@@ -93,22 +83,6 @@ impl PushLimits {
             self.own_paused_until = now + BULK_WRITE_PAUSE;
         }
         self.own_paused_until <= now
-    }
-
-    /// Returns `blob` if it is to be pushed together with its entry. Otherwise the receiver
-    /// requests it.
-    pub(super) fn attach<'a>(
-        &mut self,
-        now: Instant,
-        signed: &SignedEntry,
-        blob: Option<&'a Bytes>,
-    ) -> Option<&'a Bytes> {
-        let blob = blob.filter(|blob| signed.bytes().len() + blob.len() <= MAX_PAYLOAD_LEN)?;
-        if self.attachments.consume(now, 0).is_some() {
-            return None;
-        }
-        self.attachments.consume(now, blob.len() as u32);
-        Some(blob)
     }
 
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
@@ -159,8 +133,9 @@ pub(super) enum Outgoing {
 }
 
 impl PushQueue {
-    /// Queues a new entry for pushing to all neighbours except `from`. A `blob` must fit in the
-    /// same message.
+    /// Queues a new entry for pushing to all neighbours except `from`.
+    ///
+    /// The blob is omitted if it does not fit in the same message. The receiver then requests it.
     pub(super) fn push(
         &mut self,
         signed: SignedEntry,
@@ -168,6 +143,7 @@ impl PushQueue {
         from: Option<LinkId>,
         needs_write: u64,
     ) {
+        let blob = blob.filter(|blob| signed.bytes().len() + blob.len() <= MAX_PAYLOAD_LEN);
         let item = QueuedEntry {
             signed,
             value: blob.cloned().unwrap_or_default(),

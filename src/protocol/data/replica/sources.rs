@@ -69,17 +69,6 @@ impl PushSources {
         })
     }
 
-    /// Handles a new entry of `author` that a sync session has delivered before any push.
-    ///
-    /// A link with the author itself stays the source. On a slow line its pushes are merely late,
-    /// and copies from all the others would make them later still.
-    pub(super) fn on_missed(&mut self, author: BotId) -> Vec<MuteRequest> {
-        if self.0.get(&author).is_some_and(|source| source.is_direct) {
-            return Vec::new();
-        }
-        self.reset(author)
-    }
-
     /// Asks all neighbours for the entries of `author` again, because its source has failed.
     pub(super) fn reset(&mut self, author: BotId) -> Vec<MuteRequest> {
         let muted = self.0.remove(&author).into_iter();

@@ -230,31 +230,16 @@ fn push_queue_is_limited_in_entries_and_bytes() {
 }
 
 #[test]
-fn blob_is_attached_only_if_it_fits_and_up_to_a_rate() {
+fn blob_is_attached_only_if_it_fits_and_is_freed_once_it_is_sent() {
     let signed = entry(2, 0, "a", b"");
     let room = MAX_PAYLOAD_LEN - signed.bytes().len();
-    for (len, burst) in [(room + 1, 0), (room, 1), (2_000, 5)] {
-        let mut limits = PushLimits::new(at(0));
-        assert_limit(burst, || {
-            limits.attach(at(0), &signed, Some(&zeros(len))).is_some()
-        });
-        assert_limit(burst, || {
-            limits
-                .attach(at(HOUR), &signed, Some(&zeros(len)))
-                .is_some()
-        });
+    for (blob, is_omitted) in [(zeros(room), false), (zeros(room + 1), true)] {
+        let mut queues = linked();
+        queues.forward(signed.clone(), Some(&blob), BOB);
+        assert_eq!(drain(&mut queues, ANN, 0) == [push_of(&signed)], is_omitted);
+        queues.discard_sent_entries();
+        assert!(blob.is_unique());
     }
-}
-
-#[test]
-fn attached_blob_is_freed_once_it_is_sent() {
-    let signed = entry(2, 0, "a", b"");
-    let blob = zeros(2_000);
-    let mut queues = linked();
-    queues.forward(signed.clone(), Some(&blob), BOB);
-    assert_ne!(drain(&mut queues, ANN, 0), [push_of(&signed)]);
-    queues.discard_sent_entries();
-    assert!(blob.is_unique());
 }
 
 #[test]
@@ -400,17 +385,6 @@ fn duplicate_mutes_a_link_until_the_source_closes_or_misses_an_entry() {
         }
         assert_eq!(bot.sent(BOB), [mute(3, false)]);
     }
-}
-
-#[test]
-fn links_stay_muted_if_a_session_overtakes_the_pushes_of_the_author_itself() {
-    let mut bot = Bot::linked();
-    for link in [ANN, BOB] {
-        bot.receive(link, push_of(&entry(1, 0, "a", b""))).unwrap();
-    }
-    assert!(bot.sent(BOB).contains(&mute(1, true)));
-    bot.receive(BOB, upload(&entry(1, 1, "b", b""))).unwrap();
-    assert_eq!(bot.sent(BOB), []);
 }
 
 #[test]
