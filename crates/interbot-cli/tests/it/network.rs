@@ -204,7 +204,7 @@ fn first_start_with_only_the_key_needs_the_proxy_again() {
     for line in ["run", "create", "create"] {
         bot.fails(line, 1, "would reveal its IP address");
     }
-    bot.write("bot/key", &key.replace("# This bot uses a proxy.", ""));
+    bot.write("bot/key", key.replace("# This bot uses a proxy.", ""));
     assert_eq!(proxy_of_start(&bot, "create --no-listen"), Value::Null);
 }
 
