@@ -274,12 +274,14 @@ def test_eggdrop_and_its_scripts_remove_no_shared_ban(testbed, setting):
             utimer 1 {{ killchanban {CHANNEL} {timed} }}
             putquick "MODE {CHANNEL} -bb {raw} {own}"
             putquick "MODE {CHANNEL} +b {own}"
+            putquick "KICK {CHANNEL} lee :after the ban"
         }}
     """
     ann = server.ann
     server.eggdrop("bot", bans=setting, more=script)
     server.await_bots("bot")
     server.user("kim", host="127.0.0.2")
+    server.user("lee", host="127.0.0.4")
     # Joe stands in for another member. Eggdrop would accept any ban from its owner.
     joe = server.user("joe", host="127.0.0.3")
     ann.run(f"MODE {CHANNEL} +oobb bot joe {raw} {own}")
@@ -290,7 +292,8 @@ def test_eggdrop_and_its_scripts_remove_no_shared_ban(testbed, setting):
     time.sleep(QUIET_PERIOD)
 
     since = ann.say("bot", "clean")
-    ann.expect(since, f"+b :{own}", command="MODE")
+    ann.expect(since, "after the ban", command="KICK")
+    assert ann.find(since, f"+b :{own}", command="MODE")
     voters.ban(friend)
     time.sleep(QUIET_PERIOD)
     joe.run(f"MODE {CHANNEL} +bb {friend} {itself}")
