@@ -185,29 +185,24 @@ impl<'a> Table<'a> {
 
     /// Returns `true` if `record` repeats the header, and fails if it is another one.
     fn is_header(&self, record: &Record<'_>) -> Result<bool> {
-        if key_and_value(&record.cells).is_none() {
+        let Some(columns) = key_and_value(&record.cells) else {
             return Ok(false);
+        };
+        let cells = bare_names(&record.cells);
+        if cells == bare_names(&self.names) {
+            return Ok(true);
         }
 
         // A row can have the key `key` and the value `value`, but its other cells name no columns.
-        let names = bare_names(&self.names);
-        let cells = bare_names(&record.cells);
-        let is_column = |cell: &String| {
-            is_field(cell)
-                || is_name(cell, "type")
-                || is_name(cell, "key_type")
-                || names.contains(cell)
-        };
-        if !cells.iter().all(is_column) {
+        let is_column =
+            |cell: &str| is_field(cell) || is_name(cell, "type") || is_name(cell, "key_type");
+        let has_other_text = !record.cells.iter().all(|cell| is_column(bare_name(cell)));
+        if columns == self.columns && has_other_text && record.cells.len() <= self.names.len() {
             return Ok(false);
         }
-
-        if cells != names {
-            return Err(invalid(
-                "this header has other columns than the first; import each table separately",
-            ));
-        }
-        Ok(true)
+        Err(invalid(
+            "this header has other columns than the first; import each table separately",
+        ))
     }
 
     /// A spreadsheet may omit the empty cells at the end of a row, but it ends the line. An export
@@ -296,6 +291,12 @@ mod tests {
             ("key,value\na,1\n\u{feff}\"Key\",\"Value\",\nb,2\n", joined),
             ("key,value,type\nkey,value,string\n", "key=value"),
             ("key,value,by\nkey,value,bob\n", "key=value"),
+            ("key,value,n\nkey,value,\n", "key=value"),
+            ("key,value,n\nid,key,value\n", "error: line 2: this header"),
+            (
+                "key,value,by\nvalue,key,note\n",
+                "error: line 2: this header",
+            ),
             ("key,value,by\nvalue,key,by\n", "error: line 2: this header"),
             ("key,value\nkey,value,type\n", "error: line 2: this header"),
             (
