@@ -383,11 +383,14 @@ impl Facts {
             return Err(Error::new(ErrorKind::NotFound, message));
         }
 
-        // A vandal who forgets their own text must not get in the way of an undo.
+        // A vandal who forgets their own text must not get in the way of an undo. If the factoid
+        // has a text, however, the user means the one directly before it.
         let hidden = self.hidden(&history).await?;
-        let Some((_, target)) = targets.find(|(index, _)| !hidden.contains(index)) else {
+        let target = targets.find(|(index, _)| text.is_some() || !hidden.contains(index));
+        let Some((_, target)) = target.filter(|(index, _)| !hidden.contains(index)) else {
             let message = "only a trusted user can restore a text that its author has taken back";
-            return Err(Error::new(ErrorKind::PermissionDenied, message));
+            let hint = "if it was only replaced, ask the bot that `history KEY` names first";
+            return Err(Error::new(ErrorKind::PermissionDenied, message).with_hint(hint));
         };
         Ok(target.fact.clone())
     }

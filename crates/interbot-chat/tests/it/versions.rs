@@ -471,6 +471,7 @@ fn bot_that_has_missed_a_forget_hides_the_text_too() {
     Sim::run(1, async |sim| {
         let [ann, bob] = community(&sim, ["ann", "bob"]).await;
         ann.ask("dan", "learn wiki = hunter2").await;
+        ann.ask("joe", "learn tea = ancient").await;
         ann.ask("dan", "learn tea = hot").await;
         sim.stop(&bob.bot).await;
         for command in ["forget wiki", "learn wiki = public", "learn tea = cold"] {
@@ -487,6 +488,7 @@ fn bot_that_has_missed_a_forget_hides_the_text_too() {
             }
         }
         assert_contains(bob.ask("eve", "undo wiki").await, "Only a trusted user");
+        assert_contains(bob.ask("dan", "undo tea").await, "Only a trusted user");
         assert_contains(ann.ask("dan", "undo tea").await, "hot");
     });
 }
