@@ -106,7 +106,8 @@ impl Departure {
         }
 
         let now = cx.core.now();
-        let Confirmations { confirmed, missing } = cx.core.replica().replicate(now, self.holding);
+        let Confirmations { confirmed, missing } =
+            cx.core.replica().replicate(now, &mut self.holding);
         let has_nothing_to_confirm = confirmed.is_empty() && missing.is_empty();
 
         // Without a quorum an exit stays pending, and its bot would then take the data along too.

@@ -39,7 +39,7 @@ impl Replications {
 
         self.0.retain(|id, (holding, deadline)| {
             let replica = cx.core.replica();
-            let missing = replica.replicate(now, *holding).missing;
+            let missing = replica.replicate(now, holding).missing;
             let has_links = replica.has_neighbours() || expects_links;
             if !missing.is_empty() && has_links && now.instant < *deadline && !is_stopping {
                 return true;

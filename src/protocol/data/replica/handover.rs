@@ -6,6 +6,7 @@
 //! he has all that she had at 12:00:00.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Replica;
 use super::message::DataMessage;
@@ -19,6 +20,8 @@ use crate::time::{Instant, Now};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Holding {
     pub(crate) at: Instant,
+    /// Only the sessions and queries that begin at this time or later can confirm the entries.
+    since: Instant,
     /// The latest date among the entries.
     newest: EntryVersion,
 }
@@ -36,19 +39,22 @@ impl Replica {
     pub(crate) fn holding(&self, now: Instant) -> Holding {
         Holding {
             at: now,
+            since: now,
             newest: self.store.newest(),
         }
     }
 
     /// Returns who has confirmed `holding`, and schedules the sessions and the root query that the
     /// other neighbours need for that.
-    pub(crate) fn replicate(&mut self, now: Now, holding: Holding) -> Confirmations {
+    pub(crate) fn replicate(&mut self, now: Now, holding: &mut Holding) -> Confirmations {
         if self.store.is_empty() {
             return Confirmations::default();
         }
 
-        // A session converges without the entries that the neighbour would refuse.
+        // A session converges without the entries that the neighbour would refuse. It must
+        // not count once their date has come, either.
         if self.withholds_entries(now) || !self.has_neighbours() {
+            holding.since = now.instant + Duration::from_millis(1);
             let members = self.policy().members.iter().copied();
             return Confirmations {
                 confirmed: Vec::new(),
@@ -58,11 +64,11 @@ impl Replica {
 
         // An earlier root proves nothing, because its sender may have crashed before storing it.
         let root_at = |as_of| self.store.root_at(as_of);
-        let matching = self.round.matching(holding.at, holding.newest, root_at);
+        let matching = self.round.matching(holding.since, holding.newest, root_at);
         let busy = self.session.as_ref().map(SyncSession::link);
         let missing = self
             .neighbours
-            .replicate(now.instant, holding.at, &matching, busy);
+            .replicate(now.instant, holding.since, &matching, busy);
 
         // Queries are rate-limited, so send none whose as-of date would be too early.
         if !missing.is_empty() && self.watermark.as_of(now.wall) >= holding.newest {
@@ -86,7 +92,7 @@ impl Replica {
     /// Returns `true` if every neighbour has been offered all of `holding`. Whatever is sent after
     /// that is newer, or has been refused before.
     pub(crate) fn has_offered(&self, holding: Holding) -> bool {
-        self.neighbours.have_all_completed(holding.at)
+        self.neighbours.have_all_completed(holding.since)
     }
 
     /// Returns the bytes that this bot has sent or received to make its replica equal to a
