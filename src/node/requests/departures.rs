@@ -108,7 +108,9 @@ impl Departure {
         let now = cx.core.now();
         let Confirmations { confirmed, missing } =
             cx.core.replica().replicate(now, &mut self.holding);
-        let has_nothing_to_confirm = confirmed.is_empty() && missing.is_empty();
+        // Even a bot without data needs a link, or its exit would overtake what it writes later.
+        let is_cut_off = !cx.core.replica().has_neighbours() && !cx.core.machines().is_alone();
+        let has_nothing_to_confirm = confirmed.is_empty() && missing.is_empty() && !is_cut_off;
 
         // Without a quorum an exit stays pending, and its bot would then take the data along too.
         let membership = cx.core.machines().membership.as_ref();

@@ -133,7 +133,8 @@ impl Trial {
             "leave pending" => {
                 sim.partition([bot], []);
                 sim.sleep(MINUTE).await;
-                assert!(bot.leave().await.unwrap().pending.is_some());
+                let forced = bot.request(api::Leave::new().with_force(true));
+                assert!(forced.await.unwrap().pending.is_some());
                 Promise::WillLeave
             }
             "resign" => {
