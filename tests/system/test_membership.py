@@ -348,7 +348,7 @@ def test_leave_refuses_to_abandon_data_without_force(testbed):
     ann.run("put facts tea cold")
     refusal = execute(ann.name, "leave --yes", 6).stderr
     assert "waits with its departure" in refusal and "has not left" in refusal
-    assert ann.json("health")["pending_submissions"] == 0
+    assert not ann.health()["pending_submissions"]
     assert "may be left behind" in ann.run("leave --yes --force")
 
 

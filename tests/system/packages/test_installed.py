@@ -21,6 +21,7 @@ pytestmark = pytest.mark.xdist_group("packages")
 HERE = Path(__file__).resolve().parent
 # The two answers of a README's chat bot, which can come in either order.
 CHAT_OUTPUT = [r"PRIVMSG #tea :\u200b(tea = hot|Added quote \w{8}\.)"] * 2
+SAID_ONCE = [r"PRIVMSG #tea :\u200bVersion 1\.0 is out\."]
 
 
 class Installation:
@@ -160,12 +161,13 @@ def test_bots_in_three_languages_vote_count_and_call_each_other(installation, ru
             "py",
             [
                 CHAT_OUTPUT,
+                SAID_ONCE,
                 ["tea: None", "karma: 1"],
                 [r"\S+", "no member has that command", "teabot tea .*hot.*"],
                 ["tea has 1 karma"],
             ],
         ),
-        ("npm", "js", "mjs", [CHAT_OUTPUT, [r"\S+", "teabot tea .*hot.*"]]),
+        ("npm", "js", "mjs", [CHAT_OUTPUT, SAID_ONCE, [r"\S+", "teabot tea .*hot.*"]]),
     ],
     ids=["python", "npm"],
 )
