@@ -116,7 +116,7 @@ def test_bans_are_followed_in_long_lines_and_among_other_modes(testbed, kind):
 
     since = len(ann.lines)
     ann.run(f"MODE {CHANNEL} +j-b 9:1 {lifted}")
-    ann.expect(since, f"removed the shared ban of {lifted}", nick="bot")
+    ann.expect(since, f"{lifted} has been removed", nick="bot")
     for mask in masks:
         voters.unban(mask)
 
