@@ -35,6 +35,8 @@ const EARLIEST_WALL_CLOCK: UnixMillis = UnixMillis(1_577_836_800_000);
 const VALUES: usize = 12;
 /// The length in bytes of each large value, which makes it a blob.
 const VALUE_LEN: usize = 40_000;
+/// The length in bytes of a value that is pushed at once, without being requested.
+const FILLER_LEN: usize = 1_000;
 
 /// A function that copies everything in the storage slot `from`, including the bot's key, to the
 /// unused slot `to`. Its arguments are `from` and `to`.
@@ -231,6 +233,9 @@ async fn replicate(writer: &Bot, reader: &Bot) -> Result<(), Error> {
 
     for key in &keys {
         while remote.get(key).await?.is_none() {
+            // A loss of bytes shows only once others take their place. The reader requests no
+            // further value while one is incomplete, so keep the stream moving.
+            local.put("filler", &"x".repeat(FILLER_LEN)).await?;
             reader.sleep(5 * TICK).await?;
         }
     }
