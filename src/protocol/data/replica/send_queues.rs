@@ -161,6 +161,13 @@ impl DataSendQueues {
         }
     }
 
+    /// Makes the next STATUS on `link` a BACKLOG.
+    pub(super) fn set_backlog(&mut self, link: LinkId) {
+        if let Some(queue) = self.links.get_mut(&link) {
+            queue.has_backlog = true;
+        }
+    }
+
     /// Applies a neighbour's MUTE. Returns `true` if the neighbour has resumed a muted author, and
     /// so may have missed some of its entries.
     pub(super) fn set_muted(&mut self, link: LinkId, author: BotId, is_muted: bool) -> bool {

@@ -27,15 +27,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit of a sync session while this bot is waiting to sync with another neighbour, before
 /// extensions for progress. It allows many round trips on a slow link.
 const CONTENDED_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Silence after which a sync session that has delivered entries makes way for another neighbour.
+/// That one's session must begin before `ready` gives up on the download, after 10 s.
+const CONTENDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit of a sync session while no other neighbour is waiting, before extensions for
 /// progress. It keeps a deliberately slow peer from blocking synchronisation.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time added to a sync session's deadline for each accepted entry. A long session must thus
-/// deliver 50 entries (about 10 kB) per second.
-const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
-/// Time added to a sync session's deadline for each byte of an accepted entry's blob, which
-/// corresponds to 100 kB/s.
-const TIME_PER_BLOB_BYTE: Duration = Duration::from_micros(10);
+/// Time added to a sync session's deadline for each byte of an accepted entry and its blob. A
+/// session that delivers 100 kB/s thus never makes way for another.
+const TIME_PER_BYTE: Duration = Duration::from_micros(10);
+/// Further time for each of the first [`EARLY_ENTRIES`], which arrive while the window is opening.
+const TIME_PER_EARLY_ENTRY: Duration = Duration::from_millis(20);
+const EARLY_ENTRIES: u64 = 250;
 /// Maximum time by which progress extends a sync session's time limit (D-14). A Byzantine responder
 /// can sign any number of entries. An honest one delivers the rest in the next session.
 const MAX_EXTENSION: Duration = Duration::from_secs(600);
@@ -75,12 +78,13 @@ pub(super) struct SyncSession {
 
 impl SyncSession {
     /// Starts a session with a neighbour that has announced `remote_entries`, and returns it with
-    /// its first requests.
+    /// its first requests, which ask for about `window` bytes.
     pub(super) fn start(
         now: Instant,
         link: LinkId,
         peer: BotId,
         remote_entries: Option<u64>,
+        window: u64,
         store: &mut EntryStore,
     ) -> (Self, Vec<Bytes>) {
         // The first sketch is sized for the difference of the entry counts. Without an announced
@@ -99,6 +103,7 @@ impl SyncSession {
 
         let mut initiator = Initiator::default();
         let mut requests = Vec::new();
+        initiator.set_window(window);
         initiator.start(store, diff_estimate, &mut requests);
 
         let session = Self {
@@ -122,6 +127,10 @@ impl SyncSession {
         self.peer
     }
 
+    pub(super) const fn started_at(&self) -> Instant {
+        self.started_at
+    }
+
     pub(super) const fn link(&self) -> LinkId {
         self.link
     }
@@ -135,6 +144,15 @@ impl SyncSession {
         self.started_at + base + self.extension.min(MAX_EXTENSION)
     }
 
+    /// Returns the time limit that applies while another neighbour is waiting.
+    fn contended_deadline(&self) -> Instant {
+        let deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
+        match self.accepted {
+            0 => deadline,
+            _ => deadline.min(self.last_activity + CONTENDED_RESPONSE_TIMEOUT),
+        }
+    }
+
     fn expires_at(&self) -> Instant {
         self.deadline(SESSION_TIMEOUT)
             .min(self.last_activity + RESPONSE_TIMEOUT)
@@ -143,7 +161,7 @@ impl SyncSession {
     /// Returns the next time at which the session may expire. The shorter limit applies only if
     /// another neighbour is waiting, so it needs one wake-up to check that.
     pub(super) fn wake_at(&self, now: Instant) -> Instant {
-        let contended_deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
+        let contended_deadline = self.contended_deadline();
         if contended_deadline > now {
             contended_deadline.min(self.expires_at())
         } else {
@@ -154,8 +172,7 @@ impl SyncSession {
     /// Returns `true` if the responder is silent or too slow (D-14). `is_contended` says whether
     /// this bot is waiting to sync with another neighbour.
     pub(super) fn is_expired(&self, now: Instant, is_contended: bool) -> bool {
-        self.expires_at() <= now
-            || (is_contended && self.deadline(CONTENDED_SESSION_TIMEOUT) <= now)
+        self.expires_at() <= now || (is_contended && self.contended_deadline() <= now)
     }
 
     /// Restarts the response timeout.
@@ -191,18 +208,21 @@ impl SyncSession {
     pub(super) fn next_response(&mut self, awaits_blobs: bool) -> Option<Bytes> {
         // After the last outstanding response, the initiator compares the whole trees. Entries that
         // wait for blobs are not in the local tree yet, and would be fetched again.
-        if awaits_blobs && self.initiator.outstanding_requests() <= 1 {
+        if awaits_blobs && !self.initiator.has_other_requests() {
             return None;
         }
         self.responses.pop_front()
     }
 
-    /// Verifies a response, and returns its entries and the requests that follow from it.
+    /// Verifies a response, and returns its entries and the requests that follow from it. With
+    /// those, the outstanding requests ask for about `window` bytes.
     pub(super) fn handle_response(
         &mut self,
         store: &mut impl SyncStore,
         response: &Bytes,
+        window: u64,
     ) -> Result<(SyncProgress, Vec<Bytes>), DataMessageError> {
+        self.initiator.set_window(window);
         let mut requests = Vec::new();
         let progress = self
             .initiator
@@ -229,7 +249,10 @@ impl SyncSession {
     pub(super) fn on_entry_accepted(&mut self, signed: &SignedEntry) {
         self.accepted += 1;
         let blob_length = signed.blob().map_or(0, |blob| blob.length);
-        self.extension += TIME_PER_ENTRY + TIME_PER_BLOB_BYTE * blob_length;
+        self.extension += TIME_PER_BYTE * (signed.bytes().len() as u32 + blob_length);
+        if self.accepted <= EARLY_ENTRIES {
+            self.extension += TIME_PER_EARLY_ENTRY;
+        }
     }
 
     pub(super) const fn on_entry_rejected(&mut self) {

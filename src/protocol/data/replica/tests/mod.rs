@@ -18,6 +18,7 @@ mod randomized;
 mod round;
 mod session;
 mod single;
+mod window;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -178,7 +179,8 @@ fn upload(signed: &SignedEntry) -> DataMessage {
 
 /// Returns the request with which an empty replica compares the whole trees.
 fn comparison() -> DataMessage {
-    let (_, mut requests) = SyncSession::start(at(0), ANN, id(0), None, &mut store_with(&[]));
+    let (_, mut requests) =
+        SyncSession::start(at(0), ANN, id(0), None, u64::MAX, &mut store_with(&[]));
     DataMessage::SyncRequest(requests.remove(0))
 }
 

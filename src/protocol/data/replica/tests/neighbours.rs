@@ -39,7 +39,7 @@ fn session(neighbours: &mut DataNeighbours, ms: u64, outcome: SyncOutcome) {
 #[test]
 fn root_is_announced_only_where_it_is_news() {
     let mut neighbours = linked();
-    neighbours.set_announced(ANN, ROOT);
+    neighbours.set_announced(at(0), ANN, ROOT);
     assert_eq!(neighbours.begin_announcement(at(0), ROOT), [BOB]);
     neighbours.remove(BOB);
     assert_eq!(neighbours.begin_announcement(at(0), OTHER_ROOT), [ANN]);
@@ -83,6 +83,65 @@ fn neighbour_that_is_behind_gets_limited_time_to_catch_up() {
 
         differ(&mut neighbours, 1, BOB, SUMMARY);
         assert_eq!(neighbours.next_session_at(), Some(at(1)));
+    }
+}
+
+#[test]
+fn progress_is_announced_every_two_seconds_to_neighbours_with_far_more_entries() {
+    let mut neighbours = linked();
+    differ(&mut neighbours, 0, ANN, with_entries(164));
+    differ(&mut neighbours, 0, BOB, with_entries(165));
+    neighbours.set_announced(at(0), BOB, ROOT);
+    for (ms, has_progress, expected) in [
+        (1_999, true, &[][..]),
+        (2_000, false, &[]),
+        (2_000, true, &[BOB]),
+    ] {
+        if has_progress {
+            neighbours.on_progress();
+        }
+        assert_eq!(
+            neighbours.begin_progress_announcement(at(ms), 100, None),
+            expected
+        );
+    }
+}
+
+#[test]
+fn neighbour_that_announces_progress_is_left_alone_unless_a_confirmation_is_needed() {
+    let mut neighbours = linked();
+    let downloading = RootSummary {
+        is_synchronised: false,
+        ..with_entries(0)
+    };
+    for ms in [0, 5_000] {
+        backlog(&mut neighbours, ms, downloading);
+    }
+    assert_eq!(neighbours.due_pull(at(5_000), LOCAL), None);
+    assert_eq!(neighbours.next_session_at(), Some(at(15_100)));
+    assert_eq!(
+        [14_999, 15_000].map(|ms| neighbours.candidates(at(ms), 100).len()),
+        [0, 1]
+    );
+
+    // A dropped push needs a session in the same way as a confirmation does.
+    neighbours.on_push_dropped(at(6_000), BOB);
+    backlog(&mut neighbours, 6_000, downloading);
+    assert_eq!(neighbours.due_pull(at(6_000), LOCAL), Some(BOB));
+}
+
+#[test]
+fn source_of_a_session_waits_for_its_own_comparison_if_it_has_far_more_entries() {
+    for (entries, is_answered) in [(64, true), (65, false)] {
+        let mut bot = Bot::linked();
+        bot.receive(ANN, DataMessage::Status(with_entries(entries)))
+            .unwrap();
+        bot.replica.start_session(ANN);
+        for (link, is_answered) in [(ANN, is_answered), (BOB, true)] {
+            bot.receive(link, comparison()).unwrap();
+            let is_response = |message: &_| matches!(message, DataMessage::SyncResponse(_));
+            assert_eq!(bot.sent(link).iter().any(is_response), is_answered);
+        }
     }
 }
 

@@ -6,7 +6,14 @@ use crate::protocol::data::sync::SyncProgress;
 fn start(local_entries: u64, remote_entries: u64) -> (SyncSession, Vec<Bytes>) {
     let entries = Vec::from_iter((0..local_entries).map(|key| entry(1, 0, &key.to_string(), b"")));
     let mut store = store_with(&entries);
-    SyncSession::start(at(0), ANN, id(1), Some(remote_entries), &mut store)
+    SyncSession::start(
+        at(0),
+        ANN,
+        id(1),
+        Some(remote_entries),
+        u64::MAX,
+        &mut store,
+    )
 }
 
 #[track_caller]
@@ -30,13 +37,15 @@ fn progress_extends_a_session_by_ten_minutes_at_most() {
     let (mut session, _) = start(0, 0);
     let signed = entry(1, 0, "a", &zeros(60_000));
     session.on_entry_accepted(&signed);
-    assert_expires_at(&session, 10_620, true);
+    assert_expires_at(&session, 5_000, true);
+    session.touch(at(9_000));
+    assert!(!session.is_expired(at(10_621), true) && session.is_expired(at(10_622), true));
 
     for _ in 0..1_000 {
         session.on_entry_accepted(&signed);
     }
-    assert_expires_at(&session, 30_000, true);
-    session.touch(at(600_000));
+    assert_expires_at(&session, 14_000, true);
+    session.touch(at(609_000));
     assert_expires_at(&session, 610_000, true);
 }
 
