@@ -25,6 +25,7 @@ pub(super) struct Schedule {
     pub(super) topology: Topology,
     /// The bandwidth of each connection, or `None` if it is unlimited.
     pub(super) bytes_per_second: Option<u32>,
+    pub(super) shared_line: Option<SharedLine>,
     /// What the first founder writes before it invites anybody.
     pub(super) files: Option<Files>,
     pub(super) recovery: Recovery,
@@ -38,6 +39,13 @@ pub(super) enum Topology {
     OneListener,
     /// The first founder is the parent of all others.
     Parent,
+}
+
+/// A line that all connections of one bot share, with this bandwidth in each direction.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SharedLine {
+    pub(super) bot: u8,
+    pub(super) bytes_per_second: u32,
 }
 
 /// Large values, which take minutes on a slow line.
@@ -213,6 +221,11 @@ impl Schedule {
             }
         }
 
+        // Every stream needs "at least 8 kB/s".
+        if let Some(line) = &mut self.shared_line {
+            line.bot %= bots;
+            line.bytes_per_second = line.bytes_per_second.max(8_000 * u32::from(bots - 1));
+        }
         // "At least one member needs a public address."
         if self.topology == Topology::OneListener && self.may_exclude(0) {
             self.topology = Topology::Mesh;
@@ -274,6 +287,7 @@ pub(super) fn light() -> impl Strategy<Value = Schedule> {
                 starts_during_vote,
                 topology,
                 bytes_per_second,
+                shared_line: None,
                 files: None,
                 recovery,
                 script,
@@ -289,17 +303,31 @@ pub(super) fn heavy() -> impl Strategy<Value = Schedule> {
         .prop_map(|(after_ms, bot, ms)| fault_step(after_ms, bot, Fault::Pause { ms }));
     let stalls = proptest::collection::vec(stall, 0..=3);
     let files_before_joins = proptest::option::of(files());
+    let shared_line = (0..MAX_BOTS, slow_line()).prop_map(|(bot, bytes_per_second)| SharedLine {
+        bot,
+        bytes_per_second,
+    });
 
-    let parts = (light(), slow_line(), files_before_joins, absence(), stalls);
-    parts.prop_map(|(mut schedule, line, files, absence, stalls)| {
-        schedule.bytes_per_second = Some(line);
-        schedule.files = files;
+    let parts = (
+        light(),
+        slow_line(),
+        files_before_joins,
+        absence(),
+        stalls,
+        proptest::option::of(shared_line),
+    );
+    parts.prop_map(
+        |(mut schedule, line, files, absence, stalls, shared_line)| {
+            schedule.bytes_per_second = Some(line);
+            schedule.shared_line = shared_line;
+            schedule.files = files;
 
-        // The other operations and faults then meet the downloads.
-        let steps = absence.into_iter().chain(stalls);
-        schedule.script.steps.splice(..0, steps);
-        schedule.normalise()
-    })
+            // The other operations and faults then meet the downloads.
+            let steps = absence.into_iter().chain(stalls);
+            schedule.script.steps.splice(..0, steps);
+            schedule.normalise()
+        },
+    )
 }
 
 fn slow_line() -> impl Strategy<Value = u32> {
@@ -413,6 +441,7 @@ fn lost_disk_excuses_only_its_own_bot_and_those_that_it_has_invited() {
             starts_during_vote: true,
             topology: Topology::Mesh,
             bytes_per_second: None,
+            shared_line: None,
             files: None,
             recovery: Recovery::Never,
             script: Script {
