@@ -4,6 +4,7 @@
 
 mod clocks;
 mod departures;
+mod downloads;
 mod load;
 mod model;
 mod posts;
