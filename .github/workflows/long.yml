@@ -18,7 +18,7 @@ jobs:
       matrix:
         # Together, these are all steps of .ci/long but those that ci.yml covers.
         steps:
-          - features
+          - features providers
           - ignored
           - soak
           - swarm

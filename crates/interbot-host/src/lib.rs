@@ -52,9 +52,16 @@
 //!
 //! | feature | effect |
 //! | --- | --- |
+//! | `aws-lc-rs` (default) | Uses aws-lc-rs for TLS, which then prefers the post-quantum key exchange X25519MLKEM768. Adds `AwsLcCrypto`, the node's cryptography. |
+//! | `ring` | Uses *ring* for TLS, without a post-quantum key exchange. The node keeps its pure-Rust cryptography. |
 //! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`], [`control`], [`transfer`] and [`transport`]. |
 //! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
 //! | `tracing` (default) | Logs links, warnings and dropped messages through the `tracing` crate. Install a subscriber to see them. |
+//!
+//! One of `aws-lc-rs` and `ring` is required, and with both the crate uses aws-lc-rs. Each enables
+//! that provider in rustls. If rustls has both, its `ClientConfig::builder` panics until the program
+//! calls `CryptoProvider::install_default`, so choose the one that the rest of your program uses.
+//! Bots with different providers link with each other.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
 
@@ -64,6 +71,8 @@ mod backup;
 pub mod blocking;
 #[cfg(feature = "tokio")]
 pub mod control;
+#[cfg(feature = "aws-lc-rs")]
+mod crypto;
 mod data_dir;
 mod files;
 mod key_file;
@@ -83,6 +92,8 @@ mod url;
 
 pub use address::{AddressFilter, check_address, reachable_address, reachable_addresses};
 pub use backup::Backup;
+#[cfg(feature = "aws-lc-rs")]
+pub use crypto::AwsLcCrypto;
 pub use data_dir::DataDir;
 /// The `interbot` crate, whose types appear in this API.
 pub use interbot;

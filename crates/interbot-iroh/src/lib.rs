@@ -4,7 +4,7 @@
 //! and then try to find a direct path by hole punching. If their routers do not allow that, the
 //! relay keeps forwarding the encrypted packets, over TCP if UDP is blocked.
 //!
-//! One member with a public address runs the relay inside its bot:
+//! One member with a public address runs the relay inside its bot, with the feature `relay`:
 //!
 //! ```no_run
 //! use interbot_iroh::IrohConfig;
@@ -65,7 +65,16 @@
 //!
 //! | feature | effect |
 //! | --- | --- |
-//! | `relay` (default) | Adds the relay server, [`IrohConfig::serve_relay`]. |
+//! | `aws-lc-rs` (default), `ring` | Select the provider of cryptography here and in [`interbot_host`](interbot_host#features). One is required. |
+//! | `relay` | Adds the relay server, [`IrohConfig::serve_relay`]. |
+//!
+//! iroh's relay server always enables *ring* in rustls. A program with `relay` and `aws-lc-rs` thus
+//! has both providers, and must choose one before it makes TLS connections of its own:
+//!
+//! ```
+//! let provider = std::sync::Arc::unwrap_or_clone(interbot_host::TlsConfig::crypto_provider());
+//! provider.install_default().expect("no provider is installed yet");
+//! ```
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "relay"), allow(rustdoc::broken_intra_doc_links))]
 

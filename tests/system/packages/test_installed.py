@@ -111,9 +111,10 @@ def test_package_with_the_program_has_the_notices_of_dependencies(packages, patt
 
     assert "Redistributions in binary form" in notices
     # If cargo-about does not recognise a crate's file, it uses a standard text that names nobody.
-    # The BSD licences then have a placeholder. The holders are those of dalek, ring and iroh.
+    # The BSD licences then have a placeholder. The holders are those of dalek, ring, iroh and
+    # AWS-LC.
     assert "<owner>" not in notices
-    for holder in "isis agora lovecruft", "Brian Smith", "Tailscale Inc":
+    for holder in "isis agora lovecruft", "Brian Smith", "Tailscale Inc", "Eric Young":
         assert holder in notices
 
     # The standard library and musl are not among the crates.

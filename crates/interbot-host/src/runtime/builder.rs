@@ -467,6 +467,10 @@ impl Builder {
         options.addresses.clone_from(&network.addresses);
         // With the CPU's AES instructions, AES-GCM is the faster cipher for links.
         options.prefer_aes |= has_aes();
+        #[cfg(feature = "aws-lc-rs")]
+        if options.crypto.is_none() {
+            options.crypto = Some(Arc::new(crate::AwsLcCrypto::default()));
+        }
         // Tell the other members that this bot accepts no links. A custom transport may accept
         // some, which cannot be seen here.
         if !has_custom_transports && !builtin.is_reachable {

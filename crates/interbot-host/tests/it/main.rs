@@ -5,6 +5,8 @@ mod addresses;
 mod blocking;
 mod community;
 mod conformance;
+#[cfg(feature = "aws-lc-rs")]
+mod crypto;
 mod examples;
 mod frozen;
 mod migration;
@@ -14,6 +16,8 @@ mod start;
 mod stop;
 mod storage;
 mod support;
+#[cfg(feature = "aws-lc-rs")]
+mod tls;
 mod transport;
 #[cfg(feature = "websocket")]
 mod websocket;

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use interbot_microblog::BlogRequest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::{self, CryptoProvider};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -123,6 +123,12 @@ impl Https {
 }
 
 pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
-    #[allow(deprecated, reason = "it only lacks post-quantum algorithms")]
-    Arc::new(ring::default_provider())
+    cfg_select! {
+        feature = "aws-lc-rs" => Arc::new(crypto::aws_lc_rs::default_provider()),
+        feature = "ring" => {
+            #[allow(deprecated, reason = "it only lacks post-quantum algorithms")]
+            Arc::new(crypto::ring::default_provider())
+        }
+        _ => compile_error!("the program needs the feature `aws-lc-rs` or `ring`"),
+    }
 }

@@ -20,6 +20,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
+use interbot_host::TlsConfig;
 use interbot_os::tcp::serve_connections;
 use interbot_os::terminal::escape;
 use interbot_os::{Clock, random_seed, termination_signal};
@@ -46,6 +47,11 @@ const MAX_QUEUED_BYTES: usize = 128 << 20;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    // tungstenite uses the default provider for `wss://`. In a build with both, rustls has none.
+    Arc::unwrap_or_clone(TlsConfig::crypto_provider())
+        .install_default()
+        .expect("no provider is installed yet");
+
     match run(Options::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
