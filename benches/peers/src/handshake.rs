@@ -9,12 +9,13 @@ use std::hint::black_box;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use interbot::crypto::RustCrypto;
+use interbot::crypto::CachingRustCrypto;
+use interbot_host::AwsLcCrypto;
 use interbot_testkit::timing::{Case, take_turns};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key,
+    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key,
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
@@ -32,18 +33,27 @@ use crate::{print_figure, print_ratio};
 
 /// Runs the comparison and prints its results.
 pub(crate) fn compare() -> crate::Result {
-    let mut links = Pair::new(Arc::new(RustCrypto), true);
+    let mut links = Pair::new(Arc::new(AwsLcCrypto::default()), true);
+    let mut pure_links = Pair::new(Arc::new(CachingRustCrypto::default()), true);
     let tls = TlsPair::new()?;
     let rounds = take_turns(vec![
         Case::new("interbot", || {
             black_box(links.handshake());
         }),
+        Case::new("rust_crypto", || {
+            black_box(pure_links.handshake());
+        }),
         Case::new("rustls", || tls.handshake().expect("the handshake failed")),
     ]);
 
     print_figure("handshake_us", rounds.micros("interbot"));
+    print_figure("handshake_rust_crypto_us", rounds.micros("rust_crypto"));
     print_figure("handshake_rustls_us", rounds.micros("rustls"));
     print_ratio("handshake_vs_rustls", rounds.ratio("interbot", "rustls"));
+    print_ratio(
+        "handshake_rust_crypto_vs_rustls",
+        rounds.ratio("rust_crypto", "rustls"),
+    );
     Ok(())
 }
 
@@ -56,12 +66,11 @@ struct TlsPair {
 
 impl TlsPair {
     fn new() -> crate::Result<Self> {
-        #[allow(deprecated, reason = "it is the provider of interbot-host")]
         let provider = Arc::new(CryptoProvider {
-            // The default can be P-384, which is several times as slow.
-            kx_groups: vec![ring::kx_group::X25519],
-            cipher_suites: vec![ring::cipher_suite::TLS13_AES_256_GCM_SHA384],
-            ..ring::default_provider()
+            // The default adds ML-KEM, which a link lacks.
+            kx_groups: vec![aws_lc_rs::kx_group::X25519],
+            cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384],
+            ..aws_lc_rs::default_provider()
         });
         let (client_key, client_pin) = generate_key(&provider)?;
         let (server_key, server_pin) = generate_key(&provider)?;
