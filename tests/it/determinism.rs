@@ -30,10 +30,7 @@ fn transcript() -> String {
     net.jump_clock(bots[4], 5_000);
     net.set_drift(bots[5], 40_000);
     net.run_for(Duration::from_secs(120));
-    net.transcript()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    interbot_testkit::vectors::hex(&net.transcript())
 }
 
 /// Returns the timelines of a community with a Byzantine founder, which admits a bot after a fault.

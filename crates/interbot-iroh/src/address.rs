@@ -49,10 +49,7 @@ impl RelayPin {
 
     /// Returns the DNS name with which the relay's certificate names its operator.
     pub(crate) fn certificate_name(&self) -> String {
-        let digits = self.0[KEY_HASH_LEN..]
-            .iter()
-            .map(|byte| format!("{byte:02x}"));
-        digits.chain([".invalid".into()]).collect()
+        hex::encode(&self.0[KEY_HASH_LEN..]) + ".invalid"
     }
 }
 

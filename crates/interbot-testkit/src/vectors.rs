@@ -10,16 +10,12 @@ use serde_json::Value;
 
 /// Encodes `bytes` as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Decodes hexadecimal text.
 pub fn unhex(text: &str) -> Vec<u8> {
-    assert_eq!(text.len() % 2, 0, "odd number of hex digits: {text}");
-    (0..text.len())
-        .step_by(2)
-        .map(|index| u8::from_str_radix(&text[index..index + 2], 16).expect("invalid hex digit"))
-        .collect()
+    hex::decode(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
 /// Returns a copy of `bytes` with the byte at `index` replaced by `byte`. Panics if this changes

@@ -149,11 +149,7 @@ fn handshake_with_huge_challenge_or_non_base64_signature_is_rejected() {
     actions(&mut node);
     let good = peer.connect("CONNECT", "mine");
     let signature = peer.sign(&format!("WS2P:CONNECT:g1:{}:mine", peer.key()));
-    let hex: String = parse_signature(&signature)
-        .unwrap()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let hex = hex::encode(parse_signature(&signature).unwrap());
     for other in [
         hex.as_str(),
         signature.trim_end_matches('='),
