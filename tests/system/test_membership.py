@@ -349,7 +349,7 @@ def test_leave_refuses_to_abandon_data_without_force(testbed):
     refusal = execute(ann.name, "leave --yes", 6).stderr
     assert "waits with its departure" in refusal and "has not left" in refusal
     assert not ann.health()["pending_submissions"]
-    assert "may be left behind" in ann.run("leave --yes --force")
+    assert ann.json("leave --yes --force")["may_have_left_data"]
 
 
 def test_signal_reports_lost_posts_without_failing(testbed):

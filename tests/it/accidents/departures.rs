@@ -81,7 +81,7 @@ fn departure_without_a_confirmation_fails_unless_it_is_forced() {
             assert_eq!(bob.health().await.unwrap().pending_submissions, 0);
 
             let receipt = bob.request(api::Leave::new().with_force(true)).await;
-            assert!(receipt.unwrap().message.contains("left behind"));
+            assert!(receipt.unwrap().may_have_left_data);
         });
     }
 }
@@ -104,7 +104,7 @@ fn last_holder_of_a_former_members_data_does_not_leave_with_it() {
 
         let ann = sim.restart(&ann).await;
         sim.settle().await;
-        cleo.leave().await.unwrap();
+        assert!(!cleo.leave().await.unwrap().may_have_left_data);
         assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
     });
 }
