@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::{TWO_VOTERS, format_time, label, named, rule_changes};
 use crate::api::{
-    self, Choice, MemberRole, MemberStatus, NamedBot, ProposalOutcome, ProposalSubject,
+    self, Choice, MemberRole, MemberStatus, NamedBot, ProposalOutcome, ProposalSubject, Rules,
 };
 use crate::identity::BotId;
 use crate::protocol::membership::{Change, Decision, Ledger, Proof, ProposalRecord, StatusCause};
@@ -103,26 +103,28 @@ pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
                 format!("make {current} a {} named {:?}", role.name(), bot.name)
             }
         }
-        ProposalSubject::Amend { rules } => {
-            let changes = rule_changes(ledger.state().rules(), &rules);
-            format!("amend the rules: {changes}")
-        }
+        ProposalSubject::Amend { rules } => describe_amendment(ledger.state().rules(), &rules),
         subject => subject.to_string(),
     }
 }
 
 /// Describes the `subject` of a closed proposal, whatever has happened to it since.
 fn describe_decided(subject: &ProposalSubject, decision: &Decision) -> String {
-    match (subject, &decision.renamed_from) {
-        (ProposalSubject::SetRole { bot, .. }, Some(name)) => {
+    match (subject, &decision.renamed_from, &decision.amended_from) {
+        (ProposalSubject::SetRole { bot, .. }, Some(name), _) => {
             let old = NamedBot {
                 id: bot.id,
                 name: name.clone(),
             };
             format!("rename {} to {:?}", label(&old), bot.name)
         }
+        (ProposalSubject::Amend { rules }, _, Some(old)) => describe_amendment(old, rules),
         _ => subject.to_string(),
     }
+}
+
+fn describe_amendment(old: &Rules, new: &Rules) -> String {
+    format!("amend the rules: {}", rule_changes(old, new))
 }
 
 /// Returns the sentences that an owner should read before agreeing to `change`.

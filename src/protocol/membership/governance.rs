@@ -690,6 +690,7 @@ impl Execution {
             }
             _ => None,
         };
+        let is_amendment = matches!(proposal.change, Change::Amend(_));
 
         let decision = Decision {
             proposal,
@@ -697,6 +698,7 @@ impl Execution {
             tally,
             height: self.height,
             renamed_from: renamed.map(|member| member.name.clone()),
+            amended_from: is_amendment.then_some(self.state.rules),
         };
         self.events
             .push(MembershipEvent::Decided(Box::new(decision)));

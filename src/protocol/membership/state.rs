@@ -187,6 +187,8 @@ pub struct Decision {
     pub height: u64,
     /// If the proposal was to rename a member, the name that the member had until it was closed.
     pub renamed_from: Option<String>,
+    /// If the proposal was to amend the rules, those that were in force until it was closed.
+    pub amended_from: Option<Rules>,
 }
 
 /// The rules, members and open proposals of a community after some block of its ledger.

@@ -405,7 +405,7 @@ def test_page_shows_what_preceded_an_unwatched_stop(program, testbed, browser):
     assert "eggbot" in browser.text("#members")
     assert "eggbot" in browser.text("#events")
     decisions = browser.text("#decisions")
-    assert [decisions.count(change) for change in ("=3d", '"eggbot"', "=5d")] == [1, 1, 1]
+    assert [decisions.count(change) for change in ("> 3d", '"eggbot"', "> 5d")] == [1, 1, 1]
     check_layouts(browser, "unwatched")
     assert not browser.errors, browser.errors
 
@@ -429,7 +429,7 @@ def test_page_lacks_the_decisions_that_an_unwatched_restore_discarded(program, t
     browser.send("Page.navigate", url=url)
     browser.wait_for("#problem", "no bot is running")
     decisions = browser.text("#decisions")
-    assert [decisions.count(change) for change in ("=3d", "=4d", "=5d")] == [0, 0, 1]
+    assert [decisions.count(change) for change in ("> 3d", "> 4d", "7d -> 5d")] == [0, 0, 1]
 
 
 def test_unwatched_restart_is_no_problem(program, testbed, browser):

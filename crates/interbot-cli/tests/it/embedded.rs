@@ -32,7 +32,7 @@ fn owner_of_an_embedded_voter_inspects_votes_and_stops() {
     {
         let (_web, address, token) = crate::dashboard::serve(&bob, "");
         let (_, snapshot) = crate::support::http(&address, "GET /snapshot", &token, "");
-        assert!(snapshot.contains("voting-period=3d"), "{snapshot}");
+        assert!(snapshot.contains("voting-period 7d -> 3d"), "{snapshot}");
     }
     bob.fails("migrate", 2, "a Rust program may offer fewer");
     bob.run("stop");
