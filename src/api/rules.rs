@@ -2,7 +2,6 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
-use core::str::FromStr;
 use core::time::Duration;
 
 use super::{Error, ErrorKind, FaultModel, Rules};
@@ -68,6 +67,55 @@ impl Rules {
         ]
     }
 
+    /// Returns two phrases for an owner: what the rule `name` means, and which values
+    /// [`set`](Self::set) accepts for it. Returns `None` if there is no such rule.
+    #[must_use]
+    pub fn explain(name: &str) -> Option<(&'static str, &'static str)> {
+        Some(match name {
+            "voting-period" => (
+                "how long a proposal stays open",
+                "a duration from 1s to 366d, such as 12h",
+            ),
+            "fault-model" => (
+                "whether voters may be malicious, or only fail",
+                "byzantine or crash",
+            ),
+            "threshold" => (
+                "the share of all voters that passes a proposal at once",
+                "a whole percentage from 51 to 100, or none",
+            ),
+            "min-yes" => (
+                "the yes votes that a proposal needs at its deadline",
+                "a number from 1 to 65535, all or auto",
+            ),
+            "min-available" => (
+                "the voters that must be online for any decision",
+                "a number from 1 to 100",
+            ),
+            "remove-non-voters" => (
+                "whether a voter that ignores a proposal is removed",
+                "yes or no",
+            ),
+            "max-entries" => (
+                "how many entries each member may store",
+                "a number of at least 1, in digits",
+            ),
+            "max-bytes" => (
+                "how much data each member may store",
+                "a number of bytes of at least 1, in digits",
+            ),
+            "protocol-version" => (
+                "what all bots must implement, so upgrade them before you raise it",
+                "a number from the present version to 65535",
+            ),
+            "preset" => (
+                "several rules at once",
+                "default, simple-majority or fixed-threshold",
+            ),
+            _ => return None,
+        })
+    }
+
     /// Sets a rule by one of the names that [`values`](Self::values) returns.
     ///
     /// The name `preset` takes `default`, `simple-majority` or `fixed-threshold`, and sets all
@@ -87,57 +135,73 @@ impl Rules {
     /// # Ok::<(), interbot::api::Error>(())
     /// ```
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        fn number<T: FromStr>(value: &str) -> Result<T, &'static str> {
-            value.parse().map_err(|_| "a number within its range")
-        }
         let invalid = |message| Error::new(ErrorKind::InvalidArgument, message);
-        let expected = |values| invalid(format!("{name} must be {values}, not `{value}`"));
+        let Some((_, accepted)) = Self::explain(name) else {
+            let names = self.values().map(|(name, _)| name).join(", ");
+            let error = invalid(format!("unknown rule `{name}`"));
+            return Err(error.with_hint(format!("the rules are: preset, {names}")));
+        };
 
-        // Change a copy, so that an error leaves the rules as they were.
-        let mut new = *self;
+        let new = self.with(name, value).filter(|new| new.validate().is_ok());
+        *self = new.ok_or_else(|| invalid(format!("{name} must be {accepted}, not `{value}`")))?;
+        Ok(())
+    }
+
+    /// Returns these rules with one changed, or `None` if `value` does not have that rule's form.
+    fn with(mut self, name: &str, value: &str) -> Option<Self> {
         match (name, value) {
             ("preset", _) => {
-                new = match value {
+                let preset = match value {
                     "default" => Self::default(),
                     "simple-majority" => Self::simple_majority(),
                     // 66 % of all voters must approve, and at least one voter must be online.
                     "fixed-threshold" => Self::fixed_threshold(66, 1),
-                    _ => return Err(expected("default, simple-majority or fixed-threshold")),
+                    _ => return None,
                 };
                 // A preset says only how votes are decided, so keep the other rules.
-                new.voting_period = self.voting_period;
-                new.protocol_version = self.protocol_version;
-                new.max_entries = self.max_entries;
-                new.max_bytes = self.max_bytes;
+                self = Self {
+                    voting_period: self.voting_period,
+                    protocol_version: self.protocol_version,
+                    max_entries: self.max_entries,
+                    max_bytes: self.max_bytes,
+                    ..preset
+                };
             }
-            ("voting-period", _) => {
-                new.voting_period = parse_duration(value)
-                    .ok_or_else(|| expected("a duration such as 7d or 12h"))?;
+            ("voting-period", _) => self.voting_period = parse_duration(value)?,
+            ("fault-model", "byzantine") => self.fault_model = FaultModel::Byzantine,
+            ("fault-model", "crash") => self.fault_model = FaultModel::Crash,
+            ("threshold", "none") => self.early_threshold = None,
+            ("threshold", _) => {
+                let percent = value.strip_suffix('%').map_or(value, str::trim_end);
+                self.early_threshold = Some(percent.parse().ok()?);
             }
-            ("fault-model", "byzantine") => new.fault_model = FaultModel::Byzantine,
-            ("fault-model", "crash") => new.fault_model = FaultModel::Crash,
-            ("fault-model", _) => return Err(expected("byzantine or crash")),
-            ("threshold", "none") => new.early_threshold = None,
-            ("threshold", _) => new.early_threshold = Some(number(value).map_err(expected)?),
-            ("min-yes", "auto") => new.min_yes = None,
+            ("min-yes", "auto") => self.min_yes = None,
             // The number is capped at the number of voters, so the greatest one means all.
-            ("min-yes", "all") => new.min_yes = Some(u16::MAX),
-            ("min-yes", _) => new.min_yes = Some(number(value).map_err(expected)?),
-            ("min-available", _) => new.min_available = number(value).map_err(expected)?,
-            ("remove-non-voters", "yes" | "no") => new.remove_non_voters = value == "yes",
-            ("remove-non-voters", _) => return Err(expected("yes or no")),
-            ("max-entries", _) => new.max_entries = number(value).map_err(expected)?,
-            ("max-bytes", _) => new.max_bytes = number(value).map_err(expected)?,
-            ("protocol-version", _) => new.protocol_version = number(value).map_err(expected)?,
-            _ => {
-                let names = self.values().map(|(name, _)| name).join(", ");
-                let error = invalid(format!("unknown rule `{name}`"));
-                return Err(error.with_hint(format!("the rules are: preset, {names}")));
-            }
+            ("min-yes", "all") => self.min_yes = Some(u16::MAX),
+            ("min-yes", _) => self.min_yes = Some(value.parse().ok()?),
+            ("min-available", _) => self.min_available = value.parse().ok()?,
+            ("remove-non-voters", "yes" | "no") => self.remove_non_voters = value == "yes",
+            ("max-entries", _) => self.max_entries = value.parse().ok()?,
+            ("max-bytes", _) => self.max_bytes = value.parse().ok()?,
+            ("protocol-version", _) => self.protocol_version = value.parse().ok()?,
+            _ => return None,
         }
+        Some(self)
+    }
+}
 
-        new.validate().map_err(|error| invalid(error.to_string()))?;
-        *self = new;
-        Ok(())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_names_the_accepted_values() {
+        let mut rules = Rules::default();
+        rules.set("threshold", "75%").unwrap();
+        for value in ["50", "300", "66.6", "most"] {
+            let error = rules.set("threshold", value).unwrap_err();
+            assert!(error.message.contains("51 to 100"), "{error}");
+        }
+        assert_eq!(rules.early_threshold, Some(75));
     }
 }
