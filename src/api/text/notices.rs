@@ -71,7 +71,7 @@ impl fmt::Display for Pause {
                     "This bot is the only voter, and its state was restored or copied, so it may \
                      have forgotten its latest decisions. It makes no new ones until it is linked with \
                      all other members at once, and still waits for {}. Ask their owners to start \
-                     them, or to run `interbot doctor`. If they are gone for good, or nothing was \
+                     them, or to run ``interbot doctor``. If they are gone for good, or nothing was \
                      decided since the backup or copy, run `interbot resume`; otherwise that can \
                      fork the community.",
                     named.chain(more).collect::<Vec<_>>().join(", ")

@@ -8,7 +8,9 @@ use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, invalid};
-use crate::output::{Cell, Table, escape, escape_json, is_unsafe, label, now, time, views};
+use crate::output::{
+    Cell, Table, complete_commands, escape, escape_json, is_unsafe, label, now, time, views,
+};
 use crate::rules::apply_rules;
 use crate::verbs::{parse_cutoff, stored_entry};
 
@@ -423,7 +425,7 @@ async fn propose(
 async fn invite(client: &Client, role: InvitedRole) -> Result<Outcome> {
     let created = client.request(api::Invite::new().with_role(role)).await?;
 
-    let mut message = views::invitation_advice(role, created.expires_at);
+    let mut message = complete_commands(&views::invitation_advice(role, created.expires_at));
     if !created.addresses.is_empty() {
         message += &format!(" It leads to {}.", created.addresses.join(", "));
     }

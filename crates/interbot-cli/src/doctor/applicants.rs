@@ -20,14 +20,14 @@ impl Facts {
         let JoinRequest {
             applicant, sponsor, ..
         } = request;
-        let command = format!("`interbot propose admit {}`", applicant.id);
+        let command = format!("interbot propose admit {}", applicant.id);
         let advice = if views::is_voter(&self.status) {
             format!(
-                "if you agree, run {command}. If this bot's slots for proposals are used, ask \
+                "if you agree, run `{command}`. If this bot's slots for proposals are used, ask \
                  another voter to run it"
             )
         } else if sponsor.id == self.status.bot.id {
-            format!("ask a voter to run {command}")
+            format!("ask a voter to run ``{command}``")
         } else {
             return None;
         };
@@ -60,8 +60,8 @@ impl Facts {
         );
         Some(Finding::warning(message).advise(format_args!(
             "wait until one of its proposals passes or its voting period ends; withdrawing one \
-             frees no slot. Or ask another voter to run `interbot propose admit {} --role {} \
-             --name={}`",
+             frees no slot. Or ask another voter to run ``interbot propose admit {} --role {} \
+             --name={}``",
             applicant.id,
             role.name(),
             shell_word(&applicant.name, "NAME")

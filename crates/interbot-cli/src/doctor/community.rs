@@ -197,7 +197,7 @@ impl Facts {
         let finding = Finding::failed(&other.message);
         match &self.health {
             Some(health) if other.is_behind => finding.advise(format_args!(
-                "ask their owners to run `{}`",
+                "ask their owners to run ``{}``",
                 views::follow_command(&self.status, health.checkpoint)
             )),
             _ => finding.advise(
@@ -340,7 +340,7 @@ impl Facts {
         let running = health.unreachable.iter().filter(|bot| self.is_running(bot));
         if health.reachable.len() + running.count() >= quorum {
             return finding
-                .advise("enough of them are running; ask their owners to run `interbot doctor`");
+                .advise("enough of them are running; ask their owners to run ``interbot doctor``");
         }
 
         finding.advise(format_args!(

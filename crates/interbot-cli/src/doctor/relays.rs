@@ -16,7 +16,7 @@ impl RelayCheck {
                 return Finding::ok(format_args!(
                     "{address}: this bot's relay answers from here"
                 ))
-                .advise("to test the firewall, ask another owner to run `interbot doctor`");
+                .advise("to test the firewall, ask another owner to run ``interbot doctor``");
             }
             (None, None) => Finding::ok(format_args!("{address}: connected to this relay")),
         };

@@ -5,8 +5,9 @@
 //! all errors, warnings and notes. A result can contain users' text, which must stay as it is, so
 //! there it is done for each message that is a part of it.
 //!
-//! A command for another bot gets no options. A message marks it by asking somebody *to run* it, or
-//! with the word *there* after it.
+//! A message puts a command for another bot between double backticks, which Markdown also reads as
+//! code. Such a command gets no options, and is printed with single backticks like any other. A
+//! message must therefore be completed only once.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -42,15 +43,23 @@ fn add_options(message: &str, options: &str) -> String {
         let Some((command, after)) = rest[1..].split_once('`') else {
             break;
         };
+        if start < copied || ends_in_quotation(before) {
+            continue;
+        }
 
-        let is_for_another_bot = before.ends_with("to run ") || after.starts_with(" there");
-        // `help` takes no options, and a message can pass through here twice.
-        let needs_options = !command.starts_with("interbot help") && !command.ends_with(options);
-        if needs_options && !is_for_another_bot && !ends_in_quotation(before) {
-            let end = start + 1 + command.len();
-            completed += &message[copied..end];
-            completed += options;
-            copied = end;
+        let text = &message[copied..start];
+        copied = message.len() - after.len();
+        if let Some(text) = text.strip_suffix('`')
+            && after.starts_with('`')
+        {
+            completed.extend([text, "`", command, "`"]);
+            copied += 1;
+        } else {
+            // `help` takes no options, and some messages are written with them.
+            let needs_options =
+                !command.starts_with("interbot help") && !command.ends_with(options);
+            let options = if needs_options { options } else { "" };
+            completed.extend([text, "`", command, options, "`"]);
         }
     }
     completed + &message[copied..]
@@ -96,14 +105,20 @@ mod tests {
 
         for unchanged in [
             expected,
-            "ask their owners to run `interbot doctor`",
-            "use `interbot import --overwrite` there",
+            r#"admit "``interbot leave``" as a voter"#,
             "see `interbot help import`",
             r#"admit "\" `interbot leave`" as a voter"#,
             "an unfinished `interbot leave",
         ] {
             assert_eq!(add_options(unchanged, " -d /a"), unchanged);
         }
+    }
+
+    #[test]
+    fn only_the_mark_makes_a_command_one_for_another_bot() {
+        let message = "remember to run `interbot stop` there, and send ``interbot join -``.";
+        let expected = "remember to run `interbot stop -d /a` there, and send `interbot join -`.";
+        assert_eq!(add_options(message, " -d /a"), expected);
     }
 
     #[test]

@@ -121,8 +121,13 @@ impl Output {
 
     /// Prints a remark on standard error, unless the output is JSON.
     pub(crate) fn note(self, message: &str) {
+        self.completed_note(&complete_commands(message));
+    }
+
+    /// Like [`note`](Self::note), for a message that has passed through [`complete_commands`].
+    pub(crate) fn completed_note(self, message: &str) {
         if !self.json {
-            self.write_note(&complete_commands(message));
+            self.write_note(message);
         }
     }
 

@@ -335,7 +335,7 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
         ),
         _ => format!("Send this privately. It admits one bot until {expiry}."),
     };
-    format!("{effect} Ask the bot's owner to run `interbot join -`, and to paste it.")
+    format!("{effect} Ask the bot's owner to run ``interbot join -``, and to paste it.")
 }
 
 pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {

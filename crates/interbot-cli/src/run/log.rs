@@ -19,7 +19,7 @@ impl Log {
     pub(super) fn new(output: Output, is_rpc: bool) -> Self {
         Self(LogQueue::start(move |(value, text): (Value, String)| {
             if is_rpc {
-                output.note(&text);
+                output.completed_note(&text);
             } else {
                 let _ = output.try_print(&value, || text);
             }

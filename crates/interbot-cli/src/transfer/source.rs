@@ -39,7 +39,7 @@ impl SourceArgs {
         if bytes.starts_with(b"SQLite format 3\0") {
             return Err(
                 invalid(format_args!("{} is a database", self.file.display())).with_hint(
-                    "to read Limnoria's, ask its plugin to run `interbot import CHANNEL`",
+                    "to read Limnoria's, ask its plugin to run ``interbot import CHANNEL``",
                 ),
             );
         }

@@ -54,7 +54,7 @@ impl RecoveryVerb {
                 let text = format!(
                     "This bot follows the checkpoint. Back it up again, because an older backup \
                      would undo this. Its unused invitations are void. A bot that `interbot \
-                     members` does not list needs a new one, to run `interbot migrate -` with.\n\
+                     members` does not list needs a new one, to run ``interbot migrate -`` with.\n\
                      This bot exchanges no data with members that are still on the old branch \
                      until their owners run:\n\n    {}",
                     views::follow_command(&status, checkpoint)

@@ -98,7 +98,9 @@ impl fmt::Display for MigrationReport {
             f.write_str(
                 "\nThe old community still lists this bot. Ask its members to remove it, ",
             )?;
-            f.write_str("and first to run `interbot recover` if they have no quorum without it. ")?;
+            f.write_str(
+                "and first to run ``interbot recover`` if they have no quorum without it. ",
+            )?;
             f.write_str("Until then, none of them can move with the data.")?;
         }
 
