@@ -12,7 +12,8 @@ use interbot::{BotId, Identity, Input, Invitation, Monitor, Node, Options, Start
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::event_loop::{EventLoop, Network};
+use super::addresses::Network;
+use super::event_loop::EventLoop;
 use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};

@@ -1,5 +1,6 @@
 //! The tokio host: one task for the node and its links, and one thread for its storage.
 
+mod addresses;
 mod builder;
 mod event_loop;
 mod network;
