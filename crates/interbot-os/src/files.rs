@@ -4,6 +4,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
+use tempfile::TempPath;
+
 /// Who may read a file, which also decides what a killed writer leaves behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -45,22 +47,15 @@ pub fn write_new(
 
     // The temporary path is absolute, and both must be on one mount.
     let path = std::path::absolute(path)?;
-    let mut builder = tempfile::Builder::new();
-    if access == Access::Private {
-        let name = path.file_name().unwrap_or_default();
-        builder.prefix(name).rand_bytes(0).suffix(".unfinished");
-    }
-    let mut file = builder.make_in(parent(&path), |name| create_unfinished(name, access))?;
-    write(file.as_file_mut())?;
-    sync(file.as_file())?;
-
-    if let Err(failure) = file.into_temp_path().persist_noclobber(&path) {
-        // Some file systems have neither an exclusive rename nor hard links, such as exFAT through
-        // FUSE. There, an empty file reserves the name.
-        File::create_new(&path)?;
-        fs::rename(&failure.path, &path).inspect_err(|_| drop(fs::remove_file(&path)))?;
-    }
-    sync_parent(&path)
+    write_and_install(&path, access, write, |unfinished| {
+        if let Err(failure) = TempPath::try_from_path(unfinished)?.persist_noclobber(&path) {
+            // Some file systems have neither an exclusive rename nor hard links, such as exFAT
+            // through FUSE. There, an empty file reserves the name.
+            File::create_new(&path)?;
+            fs::rename(&failure.path, &path).inspect_err(|_| drop(fs::remove_file(&path)))?;
+        }
+        Ok(())
+    })
 }
 
 /// Reads a file, or creates it as a private one with the contents `new`, and returns those.
@@ -78,32 +73,45 @@ pub fn read_or_create_secret(path: &Path, new: &[u8]) -> io::Result<Vec<u8>> {
 ///
 /// A symbolic link at `path` is replaced, not followed. A mount point cannot be replaced.
 pub fn replace(path: &Path, access: Access, contents: &[u8]) -> io::Result<()> {
+    let write = |file: &mut File| {
+        if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
+            // Not every file system has permissions.
+            let _ = file.set_permissions(old.permissions());
+        }
+        file.write_all(contents)
+    };
     // `tempfile` uses absolute paths, which fail below a directory that the user may not enter.
+    write_and_install(path, access, write, |unfinished| {
+        fs::rename(unfinished, path)
+    })
+}
+
+/// Writes a temporary file durably, and lets `install` rename it to `path`. An error removes it.
+fn write_and_install(
+    path: &Path,
+    access: Access,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+    install: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     let mut unfinished = path.to_owned();
     if access == Access::Usual {
         let random = getrandom::u64().map_err(io::Error::other)?;
         unfinished.as_mut_os_string().push(format!(".{random:x}"));
     }
     unfinished.as_mut_os_string().push(".unfinished");
-    let mut file = create_unfinished(&unfinished, access)?;
-    if let (Access::Usual, Ok(old)) = (access, path.metadata()) {
-        // Not every file system has permissions.
-        let _ = file.set_permissions(old.permissions());
-    }
 
-    let written = file.write_all(contents).and_then(|()| sync(&file));
+    // A killed writer may have left the file.
+    remove_if_exists(&unfinished)?;
+    let mut file = match access {
+        Access::Private => create_private(&unfinished)?,
+        Access::Usual => File::create_new(&unfinished)?,
+    };
+    let written = write(&mut file).and_then(|()| sync(&file));
     drop(file);
-    let replaced = written.and_then(|()| rename(&unfinished, path));
-    replaced.inspect_err(|_| drop(fs::remove_file(&unfinished)))
-}
 
-/// Creates a temporary file, in place of one that a killed writer has left.
-fn create_unfinished(path: &Path, access: Access) -> io::Result<File> {
-    remove_if_exists(path)?;
-    match access {
-        Access::Private => create_private(path),
-        Access::Usual => File::create_new(path),
-    }
+    let installed = written.and_then(|()| install(&unfinished));
+    installed.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+    sync_parent(path)
 }
 
 /// Creates a private file that has no name yet, if the file system of `dir` can. Also returns the
