@@ -28,7 +28,8 @@ def test_advised_commands_reach_the_bot(program, testbed):
     ann = Bot(testbed, DIRECTORY, "create")
 
     notes = execute(ann.name, "invite").stderr
-    assert advised(notes, "interbot join") == "interbot join -", "that is for another bot"
+    assert advised(notes, "interbot join") == "interbot join - --name NAME", "it is for another bot"
+    assert "``" not in notes
     assert "revoked" in paste(advised(notes, "interbot revoke"))
 
     Path(ann.name, "key").chmod(0o644)

@@ -13,7 +13,9 @@ use serde::Serialize;
 use crate::doctor::{self, Check, Facts, Reachability};
 use crate::error::Result;
 use crate::finding::Finding;
-use crate::output::{Table, Tone, describe_event, escape, id_prefix, label, now, time, views};
+use crate::output::{
+    Table, Tone, describe_event, escape, id_prefix, label, name_or_id, now, time, views,
+};
 
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;
@@ -208,10 +210,7 @@ fn member_details(member: &Member, status: &api::Status) -> MemberDetails {
     };
     MemberDetails {
         id: member.id,
-        name: match member.name.is_empty() {
-            true => member.id.short(),
-            false => escape(&member.name),
-        },
+        name: escape(&name_or_id(&member.name, &member.id)),
         is_reader: member.status == Some(MemberStatus::Reader),
         route,
     }

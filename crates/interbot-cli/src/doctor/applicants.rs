@@ -71,5 +71,8 @@ impl Facts {
 
 /// Names an applicant. It has chosen the name itself, which must not pass for a part of the advice.
 fn quoted(applicant: &NamedBot) -> String {
-    format!("{:?} ({})", applicant.name, applicant.id.short())
+    match applicant.name.as_str() {
+        "" => applicant.id.short(),
+        name => format!("{name:?} ({})", applicant.id.short()),
+    }
 }

@@ -36,7 +36,7 @@ const UPGRADE_FIRST: &str =
 /// What a running bot reports.
 pub(crate) struct Facts {
     pub(crate) status: Status,
-    /// Ordered by name.
+    /// In the order of [`views::members`].
     pub(crate) members: Vec<Member>,
     pub(crate) peers: Vec<Peer>,
     /// `None` if the bot has no ledger.
@@ -61,7 +61,7 @@ impl Facts {
         let proposals = proposals::read(client, known).await;
 
         let mut members = client.request(api::ListMembers::new()).await?;
-        members.sort_by(|one, other| one.name.cmp(&other.name));
+        members.sort_by_cached_key(views::member_order);
         Ok(Self {
             status: client.request(api::GetStatus::new()).await?,
             members,

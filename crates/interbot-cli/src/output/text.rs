@@ -62,6 +62,14 @@ pub(crate) fn id_prefix(id: &BotId) -> String {
     id.to_string().chars().take(20).collect()
 }
 
+/// Returns a bot's name, or its short id if it has none.
+pub(crate) fn name_or_id(name: &str, id: &BotId) -> String {
+    match name {
+        "" => id.short(),
+        name => name.into(),
+    }
+}
+
 /// Returns a bot's name followed by the start of its id, because names need not be unique.
 pub(crate) fn label(bot: &NamedBot) -> String {
     if bot.name.is_empty() {

@@ -11,7 +11,7 @@ use interbot::{BotId, UnixMillis};
 use super::events::describe_progress;
 use super::{
     Cell, Table, Tone, bot_options, complete_commands, count, duration, id_prefix, label, labels,
-    now, shell_word, time, token, value_text,
+    name_or_id, now, shell_word, time, token, value_text,
 };
 
 /// Shows the state of a bot. `health` is `None` if the bot has no ledger.
@@ -150,6 +150,12 @@ pub(crate) fn is_on_other_branch(member: &Member, status: &Status) -> bool {
     others.any(|other| other.id == member.id)
 }
 
+/// Returns the key by which members are listed: by name, ignoring case.
+pub(crate) fn member_order(member: &Member) -> (String, BotId) {
+    let name = name_or_id(&member.name, &member.id);
+    (name.to_lowercase(), member.id)
+}
+
 /// Lists members. `format_id` determines how much of each id is shown.
 pub(crate) fn members(
     members: &[Member],
@@ -157,7 +163,7 @@ pub(crate) fn members(
     format_id: fn(&BotId) -> String,
 ) -> Table {
     let mut members: Vec<&Member> = members.iter().collect();
-    members.sort_by_key(|member| &member.name);
+    members.sort_by_cached_key(|member| member_order(member));
 
     let row = |member: &Member| {
         // A member on another branch may be running, but exchanges no data with this bot. That
@@ -183,7 +189,7 @@ pub(crate) fn members(
             .collect();
 
         vec![
-            or_dash(&member.name),
+            name_or_id(&member.name, &member.id).into(),
             Tone::Muted.cell(format_id(&member.id)),
             role(member.status),
             presence,
@@ -335,7 +341,13 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
         ),
         _ => format!("Send this privately. It admits one bot until {expiry}."),
     };
-    format!("{effect} Ask the bot's owner to run ``interbot join -``, and to paste it.")
+    // A returning member has its name already.
+    let name = if role == InvitedRole::Rejoin {
+        ""
+    } else {
+        " --name NAME"
+    };
+    format!("{effect} Ask the bot's owner to run ``interbot join -{name}``, and to paste it.")
 }
 
 pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {
@@ -363,16 +375,15 @@ pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {
 
 pub(crate) fn join_requests(requests: &[JoinRequest]) -> Table {
     let row = |request: &JoinRequest| {
+        let sponsor = match request.sponsor.name.as_str() {
+            "" => id_prefix(&request.sponsor.id),
+            name => format!("{name} ({})", id_prefix(&request.sponsor.id)),
+        };
         vec![
-            or_dash(&request.applicant.name),
+            name_or_id(&request.applicant.name, &request.applicant.id).into(),
             request.applicant.id.to_string().into(),
             token(&request.role).into(),
-            format!(
-                "{} ({})",
-                request.sponsor.name,
-                id_prefix(&request.sponsor.id)
-            )
-            .into(),
+            sponsor.into(),
             or_dash(&request.reason),
         ]
     };
