@@ -2,7 +2,7 @@
 
 use interbot::api::{JoinRequest, MemberRole, NamedBot, ProposalSubject};
 
-use super::{Facts, Finding};
+use super::{Facts, Finding, mention};
 use crate::output::{shell_word, views};
 
 impl Facts {
@@ -32,9 +32,10 @@ impl Facts {
             return None;
         };
         let message = format!(
-            "{} waits for a voter to propose its admission. It was invited by {sponsor}, which \
+            "{} waits for a voter to propose its admission. It was invited by {}, which \
              has no vote.",
-            quoted(applicant)
+            quoted(applicant),
+            mention(sponsor)
         );
         Some(Finding::warning(message).advise(advice))
     }

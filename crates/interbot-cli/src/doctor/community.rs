@@ -14,7 +14,7 @@ use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
 use serde_json::json;
 
-use super::{Finding, Outcome, proposals};
+use super::{Finding, Outcome, mention, proposals};
 use crate::error::Result;
 use crate::output::{Tone, count, duration, id_prefix, now, token, views};
 
@@ -220,7 +220,7 @@ impl Facts {
         (!forked.is_empty()).then(|| {
             let message = format!(
                 "running, but with another membership history than this bot: {}",
-                list(forked.iter().map(ToString::to_string))
+                list(forked.iter().copied().map(mention))
             );
             Finding::failed(message).advise("agree with their owners on one checkpoint")
         })
@@ -254,8 +254,8 @@ impl Facts {
         let others = self.members.iter();
         let others = others.filter(|member| member.id != self.status.bot.id);
         let attempts = others.map(|member| match self.last_link_failure(member.id) {
-            Some((_, message)) => format!("{} ({message})", named(member)),
-            None => named(member).to_string(),
+            Some((_, message)) => format!("{} ({message})", mention(&named(member))),
+            None => mention(&named(member)),
         });
         let finding = Finding::failed(format_args!("no member is reachable: {}", list(attempts)));
 
@@ -363,11 +363,12 @@ impl Facts {
     /// Names a voter that is not reachable, with what is known about it.
     fn absence(&self, bot: &NamedBot) -> String {
         let member = self.members.iter().find(|member| member.id == bot.id);
+        let name = mention(bot);
         match member.and_then(|member| member.last_seen) {
-            _ if self.diverged().contains(bot) => format!("{bot} (with another history)"),
-            _ if self.is_running(bot) => format!("{bot} (running, but not taking part)"),
-            Some(at) => format!("{bot} (last seen {} ago)", duration(age_ms(at))),
-            None => bot.to_string(),
+            _ if self.diverged().contains(bot) => format!("{name} (with another history)"),
+            _ if self.is_running(bot) => format!("{name} (running, but not taking part)"),
+            Some(at) => format!("{name} (last seen {} ago)", duration(age_ms(at))),
+            None => name,
         }
     }
 
@@ -398,7 +399,7 @@ impl Facts {
             let message = format!(
                 "proposal {} has failed although nobody voted no; no vote came from {}",
                 latest.number,
-                list(silent.iter().map(ToString::to_string))
+                list(silent.iter().copied().map(mention))
             );
             Finding::warning(message).advise(format_args!(
                 "ask their owners to vote, and propose it again. Only if the owners are gone for \

@@ -11,7 +11,7 @@ mod relays;
 
 use std::path::Path;
 
-use interbot::api::{Error, ErrorKind};
+use interbot::api::{Error, ErrorKind, NamedBot};
 use serde::Serialize;
 
 pub(crate) use self::community::Facts;
@@ -47,6 +47,15 @@ fn in_order(data_dir: &Path, mut findings: Vec<(&'static str, Finding)>) -> Vec<
     findings.sort_by_key(|(_, finding)| finding.outcome);
     let check = |(check, finding)| Check { check, finding };
     findings.into_iter().map(check).collect()
+}
+
+/// Names `bot` in a finding. A name with the punctuation of a message is quoted, so that it cannot
+/// pass for a command or for a part of the sentence.
+fn mention(bot: &NamedBot) -> String {
+    match bot.name.contains(['`', '"', '(', ')', '.', ';']) {
+        true => format!("{:?}", bot.name),
+        false => bot.to_string(),
+    }
 }
 
 /// Prints the result of each check. Fails if any check has failed; warnings do not count.
