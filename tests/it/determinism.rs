@@ -7,6 +7,10 @@ use interbot::api::{Json, Put};
 use interbot::crypto::RustCrypto;
 use interbot::sim::{Attack, Fault, Network, Sim};
 
+use crate::unadvertised;
+
+const SECOND: Duration = Duration::from_secs(1);
+
 /// Returns the hash of all outputs of a simulation with faults, real cryptography and randomly
 /// split reads.
 fn transcript() -> String {
@@ -108,4 +112,39 @@ fn two_processes_produce_identical_output() {
                 .expect("the child prints its output"),
         );
     }
+}
+
+#[test]
+fn simulation_output_is_deterministic_despite_early_timer_calls() {
+    let run = |seed, early: Option<u64>| {
+        let mut net = Network::new(seed);
+        if let Some(early) = early {
+            net.enable_spurious_wakeups(early);
+        }
+        let bots = net.open_fixed("test", 7, unadvertised);
+        for index in 1..7 {
+            net.dial(bots[index], bots[(index - 1) / 2]);
+        }
+        net.run_for(3 * SECOND);
+        for n in 0..50u8 {
+            net.publish(bots[3], &[n; 100]);
+            net.run_for(Duration::from_millis(3));
+        }
+        net.run_for(SECOND);
+        net.crash(bots[1]);
+        net.run_for(40 * SECOND);
+        net.restart(bots[1]);
+        net.dial(bots[1], bots[0]);
+        net.run_for(60 * SECOND);
+        net.publish(bots[4], b"after");
+        net.run_for(30 * SECOND);
+        assert_eq!(net.posts(bots[6]).len(), 51);
+        net.transcript()
+    };
+    let plain = run(5, None);
+    assert_eq!(run(5, None), plain);
+    for early in 0..5 {
+        assert_eq!(run(5, Some(early)), plain, "early wake-ups of seed {early}");
+    }
+    assert_ne!(run(6, None), plain);
 }

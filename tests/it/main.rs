@@ -5,10 +5,12 @@
 
 mod accidents;
 mod api;
+mod backpressure;
 mod client;
 mod crypto;
 mod determinism;
 mod diagram;
+mod fixed;
 mod fuzzing;
 mod garbage;
 mod host;
@@ -16,13 +18,13 @@ mod host_check;
 mod hostile;
 mod hpke;
 mod link;
+mod links;
 mod machines;
 mod manual;
 mod membership;
 mod memory;
 mod messaging;
 mod modules;
-mod network;
 mod overlay;
 mod postponed_writes;
 mod posts;

@@ -350,3 +350,23 @@ fn founders_without_addresses_commit_their_first_block_at_once() {
         assert!(height > Some(0), "{count} founders");
     }
 }
+
+#[test]
+fn overlay_merges_within_a_minute_after_long_partition() {
+    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 16, 24]) {
+        let mut net = Network::new(seed);
+        net.enable_fast_mode();
+        let bots = net.open_fixed("test", count, move |options| {
+            options.peers = vec![(Network::identity_of(0).id(), "0".into())];
+        });
+        net.run_for(120 * SECOND);
+        net.partition(&[&bots[..count / 2]]);
+        net.run_for(1_500 * SECOND);
+        net.heal();
+        net.publish(bots[0], b"healed");
+        net.run_for(60 * SECOND);
+        for bot in &bots[1..] {
+            assert_eq!(net.posts(*bot).len(), 1, "{count} bots");
+        }
+    }
+}

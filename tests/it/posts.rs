@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json};
 use interbot::internal::node::Event;
-use interbot::internal::protocol::broadcast::PostDelivery;
+use interbot::internal::protocol::broadcast::{Post, PostDelivery};
+use interbot::link::{CloseCode, CloseReason};
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
 
+use crate::fixed::{close_reasons, seqs, tree, unlinked};
 use crate::{TREE_BODY, unadvertised};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -519,4 +521,337 @@ fn bot_catches_up_over_a_slow_path_while_new_posts_arrive() {
     }
     net.run_for(20 * SECOND);
     assert_eq!(delivered_and_skipped(&net, reader), (101, 0));
+}
+
+#[test]
+fn posts_reach_every_bot_once_in_per_author_fifo_order() {
+    let (mut net, bots) = tree(1, 15);
+    for n in 0..30u32 {
+        for author in [bots[0], bots[7], bots[14]] {
+            net.publish(author, &n.to_be_bytes());
+        }
+        net.run_for(Duration::from_millis(7));
+    }
+    net.run_for(2 * SECOND);
+    let all: Vec<u64> = (1..=30).collect();
+    for bot in &bots {
+        for author in [bots[0], bots[7], bots[14]] {
+            let expected = if *bot == author { &[][..] } else { &all };
+            assert_eq!(seqs(&net, *bot, net.id(author)), expected);
+        }
+        assert_eq!(net.node(*bot).stats().broadcast.duplicates, 0);
+    }
+}
+
+#[test]
+fn broadcast_terminates_in_cyclic_topology() {
+    let mut net = Network::new(2);
+    let bots = net.open_fixed("test", 3, |_| {});
+    for index in 0..3 {
+        net.dial(bots[index], bots[(index + 1) % 3]);
+    }
+    net.run_for(5 * SECOND);
+    let sent = |net: &Network| {
+        bots.iter()
+            .map(|bot| net.node(*bot).stats().sent_bytes)
+            .sum::<u64>()
+    };
+    let before = sent(&net);
+    net.publish(bots[0], b"round and round");
+    net.run_for(SECOND);
+    for bot in &bots[1..] {
+        assert_eq!(net.posts(*bot).len(), 1);
+    }
+    // At most four copies: two from the author, and one in each direction between the others.
+    assert!(sent(&net) - before < 4 * 220, "{}", sent(&net) - before);
+    let duplicates = |bot: &BotRef| net.node(*bot).stats().broadcast.duplicates;
+    assert!(bots.iter().map(duplicates).sum::<u64>() <= 2);
+
+    // That post was flooded. Of those that follow the tree, only the first has duplicates.
+    for _ in 0..3 {
+        net.publish(bots[0], crate::TREE_BODY);
+        net.run_for(SECOND);
+    }
+    let duplicates = |bot: &BotRef| net.node(*bot).stats().broadcast.duplicates;
+    assert!(bots.iter().map(duplicates).sum::<u64>() <= 4);
+}
+
+#[test]
+fn post_is_sent_only_after_incarnation_is_durable() {
+    let (mut net, bots) = tree(5, 3);
+    net.set_disk_latency(10 * SECOND);
+    net.crash(bots[0]);
+    net.restart(bots[0]);
+    net.set_disk_latency(Duration::from_millis(1));
+    net.dial(bots[0], bots[1]);
+    net.publish(bots[0], b"slow disk");
+    net.run_for(9 * SECOND);
+    assert_eq!((net.peers(bots[1]).len(), net.posts(bots[1]).len()), (1, 0));
+    net.run_for(2 * SECOND);
+    assert_eq!(net.posts(bots[1]).len(), 1);
+}
+
+#[test]
+fn post_ids_stay_unique_across_crashes() {
+    for crash_after in 0..12 {
+        let (mut net, bots) = tree(6 + crash_after, 3);
+        net.set_disk_latency(Duration::from_millis(4));
+        let mut bodies = BTreeSet::new();
+        for round in 0..4u8 {
+            for n in 0..3u8 {
+                net.publish(bots[1], &[round, n]);
+                net.run_for(Duration::from_millis(2));
+            }
+            net.run_for(Duration::from_millis(crash_after));
+            net.crash(bots[1]);
+            net.run_for(SECOND);
+            net.restart(bots[1]);
+            net.dial(bots[1], bots[0]);
+            net.run_for(30 * SECOND);
+        }
+        for post in net.posts(bots[0]).iter().chain(&net.posts(bots[2])) {
+            bodies.insert((post.id(), post.body()));
+        }
+        let ids: BTreeSet<_> = bodies.iter().map(|(id, _)| *id).collect();
+        assert_eq!(ids.len(), bodies.len(), "crash after {crash_after} ms");
+        assert!(ids.len() >= 4, "posts got through: {ids:?}");
+    }
+}
+
+#[test]
+fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
+    let mut net = Network::new(20);
+    let attack = |index| (index == 3).then_some(Attack::Scripted);
+    let bots = net.open_fixed_with("test", 4, attack, unadvertised);
+    let adversary = bots[3];
+    net.dial(bots[1], bots[0]);
+    net.dial(bots[2], bots[0]);
+    net.dial(adversary, bots[1]);
+    net.run_for(5 * SECOND);
+    let send_posts = |net: &mut Network, posts: &[Post]| {
+        net.with_adversary(adversary, |adversary, now| {
+            let (link, _) = adversary.links().next().expect("the adversary has a link");
+            let mut send = |post: &Post| adversary.send(now, link, post);
+            assert!(posts.iter().all(&mut send));
+        });
+        net.run_for(SECOND);
+    };
+    let adversary_post =
+        net.with_adversary(adversary, |adversary, _| adversary.sign(b"theirs", false));
+    send_posts(&mut net, std::slice::from_ref(&adversary_post));
+    net.publish(bots[0], b"one");
+    net.publish(bots[1], b"own");
+    net.run_for(SECOND);
+    let old = [net.posts(adversary), vec![adversary_post]].concat();
+    assert_eq!(
+        old.iter().map(Post::body).collect::<Vec<_>>(),
+        [&b"own"[..], b"one", b"theirs"]
+    );
+    assert_eq!(net.posts(bots[1]).len(), 2);
+    net.stop(bots[1]);
+    net.run_for(SECOND);
+    let reason = CloseReason::Peer {
+        code: CloseCode::GoingAway,
+        retry_after: Duration::ZERO,
+    };
+    assert_eq!(close_reasons(&net, bots[0]), [reason]);
+    net.restart(bots[1]);
+    net.dial(bots[1], bots[0]);
+    net.run_for(10 * SECOND);
+    send_posts(&mut net, &old);
+    assert_eq!(
+        net.posts(bots[1]).len(),
+        2,
+        "no old post is delivered again"
+    );
+    assert!(net.node(bots[1]).stats().broadcast.duplicates >= 3);
+    net.publish(bots[1], b"own again");
+    net.run_for(SECOND);
+
+    assert_eq!(seqs(&net, bots[0], net.id(bots[1])), [1, 2]);
+}
+
+fn bodies(net: &Network, bot: BotRef) -> Vec<u8> {
+    net.posts(bot).iter().map(|post| post.body()[0]).collect()
+}
+
+#[test]
+fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
+    for crash_after in 0..12 {
+        let (mut net, bots) = unlinked(30 + crash_after, 2);
+        net.set_disk_latency(Duration::from_millis(4));
+        net.dial(bots[1], bots[0]);
+        net.run_for(5 * SECOND);
+        for number in 0..40 {
+            net.publish(bots[0], &[number]);
+            net.run_for(Duration::from_millis(3));
+            if number % 10 == 9 {
+                net.run_for(Duration::from_millis(crash_after));
+                net.crash(bots[1]);
+                net.run_for(SECOND);
+                net.restart(bots[1]);
+                net.dial(bots[1], bots[0]);
+                net.run_for(SECOND);
+            }
+        }
+        net.run_for(20 * SECOND);
+        let received = bodies(&net, bots[1]);
+        assert!(
+            received.is_sorted_by(|one, next| one < next),
+            "crash after {crash_after} ms: {received:?}"
+        );
+        // A crash loses only the posts whose cursor is durable but not confirmed.
+        assert!(
+            received.len() >= 40 - 4 * 2,
+            "crash after {crash_after} ms: {received:?}"
+        );
+    }
+}
+
+#[test]
+fn missed_posts_are_delivered_before_new_ones() {
+    for seed in 0..10 {
+        let (mut net, bots) = unlinked(50 + seed, 4);
+        for index in 1..4 {
+            net.dial(bots[index], bots[index - 1]);
+        }
+        net.run_for(10 * SECOND);
+        let send_posts = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
+            for number in numbers {
+                net.publish(bots[0], &[number]);
+                net.run_for(Duration::from_millis(pause));
+            }
+        };
+        send_posts(&mut net, 0..10, 50);
+        net.stop(bots[3]);
+        // The author restarts too while the receiver is down.
+        send_posts(&mut net, 10..60, 500);
+        net.stop(bots[0]);
+        net.restart(bots[0]);
+        net.dial(bots[0], bots[1]);
+        net.run_for(10 * SECOND);
+        send_posts(&mut net, 60..100, 500);
+        net.restart(bots[3]);
+        net.dial(bots[3], bots[2]);
+        // New posts arrive while the backlog is still being fetched.
+        send_posts(&mut net, 100..200, 10);
+        net.run_for(10 * SECOND);
+        assert_eq!(
+            bodies(&net, bots[3]),
+            (0..200).collect::<Vec<u8>>(),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn replayed_post_is_not_redelivered_after_crash() {
+    let mut net = Network::new(7);
+    let attack = |index| (index == 2).then_some(Attack::Replayer);
+    let bots = net.open_fixed_with("test", 3, attack, unadvertised);
+    let (author, reader, relay) = (bots[0], bots[1], bots[2]);
+    net.dial(author, relay);
+    net.dial(reader, relay);
+    net.run_for(5 * SECOND);
+    net.publish(author, b"the server moves today");
+    net.run_for(5 * SECOND);
+    net.crash(reader);
+    net.run_for(3_600 * SECOND);
+    net.restart(reader);
+    net.dial(reader, relay);
+    net.run_for(30 * SECOND);
+    assert_eq!(net.posts(reader).len(), 1);
+}
+
+#[test]
+fn pending_posts_counts_posts_not_yet_written_to_any_link() {
+    let (mut net, bots) = unlinked(8, 2);
+    let pending = |net: &Network| net.node(bots[0]).pending_posts();
+    for number in 0..3 {
+        net.publish(bots[0], &[number]);
+        net.run_for(SECOND);
+    }
+    // Right after its start, a bot holds posts back for its first link.
+    net.run_for(5 * SECOND);
+    assert_eq!(pending(&net), 3, "there is no link yet");
+    net.dial(bots[0], bots[1]);
+    net.run_for(5 * SECOND);
+    assert_eq!((pending(&net), bodies(&net, bots[1])), (0, vec![0, 1, 2]));
+    let mut slow = PathConfig::default();
+    slow.bytes_per_second = Some(1_000);
+    slow.capacity_bytes = 4_096;
+    net.set_path(bots[0], bots[1], slow);
+    net.crash(bots[1]);
+    net.restart(bots[1]);
+    net.run_for(30 * SECOND);
+    for body in [[9; 30_000], [10; 30_000]] {
+        net.publish(bots[0], &body);
+        net.run_for(SECOND);
+    }
+    assert_eq!(
+        pending(&net),
+        1,
+        "the slow path has carried only the first post"
+    );
+}
+
+#[test]
+fn restarted_bot_receives_at_most_one_duplicate_of_each_recent_post() {
+    let (mut net, bots) = unlinked(5, 5);
+    let dial_all = |net: &mut Network| {
+        for index in 0..4 {
+            net.dial(bots[4], bots[index]);
+        }
+    };
+    for index in 1..4 {
+        net.dial(bots[index], bots[0]);
+    }
+    dial_all(&mut net);
+    net.run_for(20 * SECOND);
+    for _ in 0..30 {
+        net.publish(bots[0], crate::TREE_BODY);
+        net.run_for(SECOND);
+    }
+    net.stop(bots[4]);
+    net.run_for(SECOND);
+    net.restart(bots[4]);
+    dial_all(&mut net);
+    net.run_for(60 * SECOND);
+    let stats = net.node(bots[4]).stats().broadcast;
+    assert_eq!((net.posts(bots[4]).len(), stats.missed), (30, 0));
+    assert!(
+        stats.duplicates <= 30,
+        "{} duplicate posts",
+        stats.duplicates
+    );
+}
+
+#[test]
+fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
+    let (mut net, bots) = unlinked(12, 2);
+    for second in 0..8_u32 {
+        for number in 0..1_000 {
+            // Each post is as long as a chat message. Together they exceed a link's send window.
+            let text = format!("{:<60}", second * 1_000 + number);
+            net.publish(bots[0], text.as_bytes());
+        }
+        net.run_for(2 * SECOND);
+    }
+    net.run_for(180 * SECOND);
+    net.dial(bots[1], bots[0]);
+    // The backlog must arrive without being triggered by other traffic.
+    net.run_for(5 * SECOND);
+    let number = |body: &[u8]| {
+        std::str::from_utf8(body)
+            .expect("the body is UTF-8")
+            .trim()
+            .parse()
+            .expect("the body is a number")
+    };
+    let received: Vec<u32> = net
+        .posts(bots[1])
+        .iter()
+        .map(|post| number(&post.body()))
+        .collect();
+    assert_eq!(received, (0..8_000).collect::<Vec<_>>());
 }

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use interbot::api::{self, Presence, Rules, WarningKind};
+use interbot::heads::{Freshness, HeadVersion};
 use interbot::sim::{BotRef, Network, Sim};
-use interbot::{Action, Input, Monitor, Options, Output};
+use interbot::{Action, BotId, Input, Monitor, Options, Output};
 
+use crate::fixed::unlinked;
 use crate::unadvertised;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -373,4 +375,75 @@ fn idle_bot_among_30_sends_under_15_mb_per_day() {
 #[test]
 fn idle_voter_among_30_voters_sends_under_30_mb_per_day() {
     assert!(idle_megabytes_per_day(true) < 30.0);
+}
+
+#[test]
+fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
+    for seed in 0..10 {
+        let mut net = Network::new(seed);
+        let all: Vec<BotId> = (0..12)
+            .map(|index| Network::identity_of(index).id())
+            .collect();
+        let bots = net.open_fixed("test", 12, unadvertised);
+        for index in 1..12 {
+            net.dial(bots[index], bots[(index - 1) / 2]);
+        }
+        net.run_for(20 * SECOND);
+        let versions = |net: &Network, bot: BotRef| -> Vec<Option<HeadVersion>> {
+            let heads = net.node(bot).heads();
+            all.iter()
+                .map(|id| Some(heads.get(id)?.head.version()))
+                .collect()
+        };
+        let before: Vec<_> = bots.iter().map(|bot| versions(&net, *bot)).collect();
+        assert!(before.iter().flatten().all(Option::is_some));
+        let paused: Vec<BotRef> = (0..12)
+            .filter(|index| (index * 7 + seed as usize).is_multiple_of(3))
+            .map(|index| bots[index])
+            .collect();
+        for bot in paused {
+            net.pause(bot, Duration::from_secs(20 * (seed + 1)));
+        }
+        for _ in 0..12 {
+            net.run_for(100 * SECOND);
+            for (bot, before) in bots.iter().zip(&before) {
+                assert_eq!(net.node(*bot).heads().members().len(), 12);
+                assert!(
+                    versions(&net, *bot)
+                        .iter()
+                        .zip(before)
+                        .all(|(now, before)| now >= before),
+                    "seed {seed}"
+                );
+            }
+        }
+        let fresh = |bot: &BotRef| {
+            net.node(*bot)
+                .heads()
+                .iter()
+                .filter(|entry| entry.freshness() == Freshness::Fresh)
+                .count()
+        };
+        assert_eq!(
+            bots.iter().map(fresh).collect::<Vec<_>>(),
+            [12; 12],
+            "seed {seed}: all HEADs are fresh again"
+        );
+    }
+}
+
+#[test]
+fn age_of_status_report_advances_without_traffic() {
+    let (mut net, bots) = unlinked(9, 2);
+    net.dial(bots[1], bots[0]);
+    net.run_for(10 * SECOND);
+    net.crash(bots[1]);
+    let age = |net: &mut Network| {
+        let member = net.call(bots[0], api::GetMember::new("bot1"));
+        let age = member.expect("it is a member").head_age_ms;
+        Duration::from_millis(age.expect("a HEAD was received"))
+    };
+    let before = age(&mut net);
+    net.run_for(7 * SECOND);
+    assert_eq!(age(&mut net) - before, 7 * SECOND);
 }

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::future;
-use interbot::api::ErrorKind;
+use interbot::Options;
+use interbot::api::{self, ErrorKind, Json, RequestId};
 use interbot::prelude::*;
-use interbot::sim::{BotRef, Sim};
+use interbot::sim::{BotRef, Latency, Network, PathConfig, Sim};
 
 use super::{MINUTE, SECOND};
+use crate::fixed::{succeeded, unlinked};
 
 const WAIT: Command<u32, u32> = Command::new("wait");
 
@@ -167,4 +170,119 @@ fn calls_right_after_a_start_await_members_not_yet_heard_of() {
         assert_eq!((one, all.map(|all| all.len())), (Ok(0), Ok(1)));
         assert_eq!(runs.get(), 2);
     });
+}
+
+fn ping(member: &str) -> api::Call {
+    api::Call::new("ping")
+        .with_arguments(Json::from_raw("42"))
+        .with_member(Some(member.into()))
+}
+
+/// A bot that offers the command `ping`, which returns its arguments.
+struct PingHandler {
+    bot: BotRef,
+    /// The number of the bot's events that have been handled.
+    handled: usize,
+}
+
+impl PingHandler {
+    fn register(net: &mut Network, bot: BotRef) -> Self {
+        let command = api::RegisterCommand::new("ping");
+        net.call(bot, command).expect("the command is valid");
+        Self { bot, handled: 0 }
+    }
+
+    /// Responds to the invocations that have been running for `duration`.
+    fn respond_after(&mut self, net: &mut Network, duration: Duration) {
+        while let Some(delivered) = net.delivered(self.bot).get(self.handled).cloned()
+            && delivered.at + duration <= net.now()
+        {
+            self.handled += 1;
+            if let api::Event::Invocation(invocation) = delivered.event {
+                let response = api::Respond::new(invocation.id).with_result(invocation.arguments);
+                net.request(self.bot, response);
+            }
+        }
+    }
+}
+
+#[test]
+fn command_call_completes_although_relay_drops_its_messages() {
+    let (mut net, bots) = unlinked(6, 4);
+    // There are two paths from bot 0 to bot 3. HEADs arrive over the faster one, through bot 1.
+    for (from, to, millis) in [(0, 1, 5), (1, 3, 5), (0, 2, 80), (2, 3, 80)] {
+        let path = PathConfig::new(Latency::Fixed { ms: millis });
+        net.set_path(bots[from], bots[to], path);
+        net.set_path(bots[to], bots[from], path);
+        net.dial(bots[from], bots[to]);
+    }
+    net.run_for(20 * SECOND);
+    let mut handler = PingHandler::register(&mut net, bots[3]);
+    net.run_for(5 * SECOND);
+    net.pause(bots[1], 60 * SECOND);
+    let call = net.request(bots[0], ping("bot3"));
+    for _ in 0..20 {
+        net.run_for(SECOND);
+        handler.respond_after(&mut net, Duration::ZERO);
+    }
+    assert!(
+        net.response(bots[0], call).is_some_and(Result::is_ok),
+        "the call completes within 20 s, before the link to the paused relay times out"
+    );
+}
+
+#[test]
+fn broadcast_command_calls_are_rate_limited_at_first_hop() {
+    let (mut net, bots) = unlinked(7, 3);
+    for index in 1..3 {
+        net.dial(bots[index], bots[0]);
+    }
+    net.run_for(20 * SECOND);
+    for _ in 0..120 {
+        let call = api::CallAll::new("ping");
+        net.request(bots[1], call);
+    }
+    net.run_for(SECOND);
+    let excess: Vec<u64> = bots
+        .iter()
+        .map(|bot| net.node(*bot).stats().broadcast.rate_limited)
+        .collect();
+    assert_eq!(excess, [20, 0, 0], "the first hop forwards only 100");
+}
+
+/// Calls `ping` on another bot 100 times a second for `seconds`, with handlers that take 600 ms,
+/// and returns how many calls were completed and how many were refused as busy.
+fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) {
+    let mut net = Network::new(3);
+    net.enable_fast_mode();
+    let bots = net.open_fixed("test", 2, configure);
+    let (caller, callee) = (bots[0], bots[1]);
+    net.dial(caller, callee);
+    let mut handler = PingHandler::register(&mut net, callee);
+    net.run_for(5 * SECOND);
+    let mut calls = Vec::new();
+    for tick in 0..(seconds + 1) * 100 {
+        if tick < seconds * 100 {
+            // A call that was refused as busy fails with that cause at its timeout.
+            let timeout_ms = Some(900);
+            calls.push(net.request(caller, ping("bot1").with_timeout_ms(timeout_ms)));
+        }
+        net.run_for(SECOND / 100);
+        handler.respond_after(&mut net, 6 * SECOND / 10);
+    }
+    let is_busy = |call: &&RequestId| matches!(net.response(caller, **call), Some(Err(error)) if error.kind == ErrorKind::Busy);
+    let busy = calls.iter().filter(is_busy).count();
+    (succeeded(&net, caller, &calls), busy)
+}
+
+#[test]
+fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
+    assert_eq!(sustained_calls(30, |_| {}), (3_000, 0));
+}
+
+#[test]
+fn configured_call_rate_refuses_further_calls_as_busy() {
+    let limit =
+        |options: &mut Options| options.command_limits.call_rate = interbot::Rate::new(1, 10);
+    assert_eq!(sustained_calls(1, limit), (10, 90));
 }
