@@ -16,6 +16,10 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the bot may take to respond to such a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The advice for a bot that is running, but does not respond.
+pub(crate) const HUNG_HINT: &str =
+    "check whether its process is suspended, or its computer overloaded";
+
 /// The running bot, and the format in which its responses are printed.
 pub(crate) struct Session {
     pub(crate) client: Client,
@@ -34,7 +38,9 @@ pub(crate) async fn connect(data_dir: &Path) -> Result<Client> {
             ) =>
         {
             let hint = if crate::keys::path(data_dir).exists() {
-                "start it with `interbot run`"
+                // A bot that is started by hand would lock out the application that it belongs to.
+                "start the application or service that runs it; only if it ran on its own, use \
+                 `interbot run`"
             } else {
                 "start one with `interbot create` or `interbot join`, or check --data-dir"
             };
@@ -85,7 +91,7 @@ impl Session {
             biased;
             result = command => result,
             () = hang => Err(Error::new(ErrorKind::Timeout, "the bot does not respond")
-                .with_hint("check whether its process is suspended, or its computer overloaded")),
+                .with_hint(HUNG_HINT)),
         }
     }
 
