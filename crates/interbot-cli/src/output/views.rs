@@ -2,9 +2,10 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    Branch, Checkpoint, CounterEntry, Entry, Health, InvitedRole, JoinPhase, JoinRequest,
-    LinkState, LogRecord, Member, MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer,
-    Presence, Proposal, ProposalOutcome, ProposalSubject, Revision, Status, SyncPhase,
+    Branch, Checkpoint, CounterEntry, Entry, Health, InvitedRole, JoinPhase, JoinProgress,
+    JoinRequest, LinkState, LogRecord, Member, MemberStatus, MergeKind, NamespaceInfo,
+    OpenInvitation, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Revision, Status,
+    SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -121,15 +122,25 @@ pub(crate) fn membership(status: &Status) -> Cell {
             Tone::Warning.cell(describe_progress(joining))
         }
         _ if status.is_member => role(status.status),
-        Some(joining) if joining.phase == JoinPhase::UpgradeRequired => {
-            Tone::Bad.cell(&joining.message)
-        }
+        Some(joining) if has_failed(joining) => Tone::Bad.cell(&joining.message),
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
         None => problem(
             "not a member; to return, give an invitation to `interbot migrate -` or, in a Rust \
              program, to `Builder::create_or_join`",
         ),
     }
+}
+
+/// Returns `true` if an application to join cannot succeed in this run of the bot.
+pub(crate) const fn has_failed(progress: &JoinProgress) -> bool {
+    matches!(
+        progress.phase,
+        JoinPhase::InvalidInvitation
+            | JoinPhase::Revoked
+            | JoinPhase::Rejected
+            | JoinPhase::LedgerMismatch
+            | JoinPhase::UpgradeRequired
+    )
 }
 
 /// Returns `true` if the bot can vote now.
