@@ -11,7 +11,8 @@ from testbed import until
 SANDBOX = "--no-sandbox" if os.geteuid() == 0 else ""
 COMMAND = (
     f"exec chromium --headless=new {SANDBOX} --disable-gpu --disable-dev-shm-usage "
-    "--disable-background-networking --hide-scrollbars --remote-debugging-pipe "
+    "--disable-background-networking --disable-component-update --disable-sync --disable-quic "
+    "--no-first-run --hide-scrollbars --remote-debugging-pipe "
     "--user-data-dir=profile 3<&0 4>&1 >/dev/null 2>&1 </dev/null"
 )
 
@@ -113,8 +114,9 @@ class Browser:
     def fill(self, selector, value):
         control = f"document.querySelector({json.dumps(selector)})"
         change = f"Object.assign({control}, {json.dumps({'value': value})})"
-        for event in "input", "change":
-            assert self.evaluate(f"{change}.dispatchEvent(new Event('{event}'))"), selector
+        for kind in "input", "change":
+            event = f"new Event('{kind}', {{bubbles: true}})"
+            assert self.evaluate(f"{change}.dispatchEvent({event})"), selector
 
     def emulate(self, width, height, scheme):
         self.send(

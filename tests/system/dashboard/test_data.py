@@ -7,6 +7,8 @@ import socket
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pytest
+
 from bots import Bot, admit
 from testbed import until
 
@@ -58,6 +60,89 @@ def test_edit_asks_before_it_undoes_a_newer_change(program, testbed, browser):
     assert "cold" not in ann.run("list facts")
     browser.press("dialog", "Save anyway")
     browser.wait_for("#entries", "cold")
+    assert not browser.errors, browser.errors
+
+
+@pytest.mark.parametrize(
+    ("verb", "shown"), [("put", ["26", "1000", "7"]), ("increment", ["26", "1026", "1033"])]
+)
+def test_delete_removes_only_what_the_owner_has_seen(program, testbed, browser, verb, shown):
+    ann = Bot(testbed, "teabot", "create")
+    bob = admit([ann], "eggbot", role="learner")
+    ann.run(f"{verb} scores tea 26")
+    open_dashboard(browser, ann)
+    browser.wait_for("#entries", shown[0])
+
+    def change_at_bob(number, expected):
+        bob.run(f"{verb} scores tea {number}")
+        until(lambda: ann.run("get scores tea").strip() == expected)
+
+    # The list is out of date, and the dialog is not.
+    until(lambda: "tea" in bob.run("list scores"))
+    change_at_bob(1000, shown[1])
+    browser.press("#entries", "tea")
+    browser.press("dialog", "Delete")
+    browser.wait_for("#present", shown[1])
+    check_layouts(browser, f"delete-{verb}")
+
+    change_at_bob(7, shown[2])
+    submit(browser)
+    browser.wait_for("#dialog-warnings", shown[2])
+    assert shown[1] not in browser.text("dialog")
+    assert ann.run("get scores tea").strip() == shown[2]
+    check_layouts(browser, f"delete-changed-{verb}")
+    browser.press("dialog", "Delete anyway")
+    browser.wait_for("#receipt", "Deleted tea")
+    assert "tea" not in ann.run("list scores")
+    assert not browser.errors, browser.errors
+
+
+def test_log_is_listed_in_its_order(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    lines = [f"line {number}" for number in range(105)]
+
+    def append(scope, line):
+        ann.run(
+            f"rpc append '{json.dumps({'namespace': 'quotes', 'scope': scope, 'value': line})}'"
+        )
+
+    def values():
+        cells = "document.querySelectorAll('#entries [data-title=Value]')"
+        return browser.evaluate(f"[...{cells}].map((cell) => cell.innerText)")
+
+    for line in lines:
+        append("#tea", line)
+    open_dashboard(browser, ann)
+    until(lambda: values() == lines[:100])
+    browser.press("#browser", "Next page")
+    until(lambda: values() == lines[100:])
+    check_layouts(browser, "log")
+    browser.click("#entries button")
+    browser.wait_for("#history", "line 100")
+    browser.click("#close")
+
+    # No key is hidden because the first page has only the records of one log.
+    append("tea", "last")
+    browser.press("#browser", "Show")
+    browser.wait_for("#logs", "#tea/")
+    browser.press("#browser", "Next page")
+    browser.wait_for("#entries", "last")
+    check_layouts(browser, "logs")
+    browser.press("#logs", "#tea/")
+    until(lambda: values() == lines[:100])
+    assert not browser.errors, browser.errors
+
+
+def test_long_value_is_folded(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    ann.run(f"put facts essay '{'tea ' * 12_000}end'")
+    ann.run("put facts tea hot")
+    open_dashboard(browser, ann)
+    browser.wait_for("#entries", "characters")
+    assert len(browser.text("#entries")) < 500
+    check_layouts(browser, "folded")
+    browser.click("#entries summary")
+    assert "tea end" in browser.text("#entries")
     assert not browser.errors, browser.errors
 
 

@@ -1,11 +1,12 @@
 """The dashboard's proposals, applicants and invitations."""
 
+import re
 import shlex
 import time
 
 import pytest
 
-from bots import Bot, admit, community, execute, invite
+from bots import Bot, admit, command_line, community, execute, invite
 from testbed import until
 
 from .page import SlowLine, check_layouts, open_dashboard, submit
@@ -66,6 +67,11 @@ def test_cutoffs_describe_the_proposals_that_they_make(program, testbed, browser
     assert "If you expect vandalism" in browser.text("dialog")
     assert default() == "All, whenever it is written"
     check_layouts(browser, "cutoff-removal")
+    assert "rewrote" not in browser.text("dialog")
+    browser.fill("dialog [name=cutoff]", "1d")
+    assert "rewrote" in browser.text("dialog")
+    check_layouts(browser, "cutoff-dated")
+    browser.fill("dialog [name=cutoff]", "")
     assert propose_cutoff(browser, ann, default()) == NO_CUTOFF
 
     open_change(browser, "three", "Change role")
@@ -171,7 +177,7 @@ def test_text_of_an_invitation_follows_that_invitation(program, testbed, browser
     until(line.requests)
     browser.click("#invite button")
     text = until(lambda: browser.text("#invitation .id"))
-    assert "interbot join -" in browser.text("#invitation")
+    assert "interbot join - --name NAME" in browser.text("#invitation")
     line.deliver(0)
     assert browser.text("#invitation .id") == text
 
@@ -187,6 +193,104 @@ def test_text_of_an_invitation_follows_that_invitation(program, testbed, browser
     assert "has been used" in browser.text("#invitation")
     assert text not in browser.text("body")
     check_layouts(browser, "used-invitation")
+    assert not browser.errors, browser.errors
+
+
+def test_invitations_can_be_told_apart_in_local_time(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    admit_key(ann, "gone", "learner")
+    ann.propose("remove gone --cutoff 1d")
+    ann.run("invite --role learner")
+    browser.send("Emulation.setTimezoneOverride", timezoneId="Asia/Kathmandu")
+    open_dashboard(browser, ann)
+    browser.wait_for("#decisions", "keeping the data")
+
+    browser.click("#invite button")
+    until(lambda: browser.text("#invitations tbody").count("learner") == 2)
+    newest = browser.text("#invitations button")
+    assert f"Invitation {newest}, for a learner" in browser.text("#invitation")
+    assert f"until {browser.text('#invitations time')}" in browser.text("#invitation")
+    assert not re.search(r"\d:\d\dZ", browser.text("body"))
+    check_layouts(browser, "two-invitations")
+    assert not browser.errors, browser.errors
+
+
+def test_bot_without_a_name_shows_its_short_id(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    cleo = admit([ann], "newsbot", role="learner")
+    open_dashboard(browser, ann)
+
+    def join(directory, inviter):
+        invitation = inviter.json("invite --role learner")["invitation"]
+        command = command_line(directory, "--json", "join", invitation, "--no-listen")
+        return testbed.spawn(*command).expect({"type": "started"})["status"]["bot"]["id"][:12]
+
+    member, applicant = join("member", ann), join("applicant", cleo)
+    browser.wait_for("#members", member)
+    browser.wait_for("#requests", applicant)
+    browser.wait_for("#due", f"{applicant} waits")
+    assert member in ann.run("members").splitlines()[1].split()[0]
+    check_layouts(browser, "unnamed")
+    browser.press("#members", member)
+    browser.press("dialog", "Remove")
+    assert browser.text("#dialog-title") == f"Remove {member}"
+    assert not browser.errors, browser.errors
+
+
+def test_members_that_are_offline_are_counted_and_listed_first(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    names = [f"{'Bot' if number % 2 else 'bot'}{number:02}" for number in range(19)]
+    bots = [admit([ann], name, role="learner") for name in names]
+    open_dashboard(browser, ann)
+    browser.wait_for("#online", "20 of 20 online")
+
+    for number in 13, 18:
+        bots[number].stop()
+    browser.wait_for("#problem", "2 of 20 members are not online")
+    assert browser.text("#online") == "18 of 20 online"
+    listed = "[...document.querySelectorAll('#members button')].map((one) => one.innerText)"
+    assert browser.evaluate(listed) == ["Bot13", "bot18", *names[:13], *names[14:18], "teabot"]
+    check_layouts(browser, "twenty")
+    browser.press("#members", "bot18")
+    assert bots[18].id[:20] in browser.text("dialog")
+    assert not browser.errors, browser.errors
+
+
+def test_backtick_in_a_name_stays_text(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    cleo = admit([ann], "news`bot", role="learner")
+    open_dashboard(browser, ann)
+    guest = invite(cleo, "gu`est", role="learner")
+    browser.wait_for("#due", "gu`est")
+    assert "news`bot" in browser.text("#due")
+    code = (
+        "[...document.querySelectorAll('#due code')].map((one) => one.innerText.split(' -d ')[0])"
+    )
+    assert browser.evaluate(code) == [f"interbot propose admit {guest.id}"]
+    check_layouts(browser, "backtick")
+    assert not browser.errors, browser.errors
+
+
+@pytest.mark.parametrize("keeps_running", [False, True])
+def test_page_of_a_rejected_applicant_shows_the_outcome(program, testbed, browser, keeps_running):
+    ann, _ = community(testbed, 2)
+    guest = invite(ann, "guest")
+    number = guest.expect_join_phase("voting")["proposal"]
+    # `join` ends with the application, and `run` does not.
+    if keeps_running:
+        guest.stop()
+        guest = guest.restart()
+        guest.expect_join_phase("voting")
+    open_dashboard(browser, guest)
+    browser.wait_for("#proposals", "left")
+
+    ann.run(f"withdraw {number}")
+    browser.wait_for("#problem", "ended without an admission")
+    if not keeps_running:
+        browser.wait_for("#problem", "was not admitted, and has stopped")
+    assert "left" not in browser.text("#proposals")
+    assert "interbot run" not in browser.text("#problem")
+    check_layouts(browser, f"rejected-{keeps_running}")
     assert not browser.errors, browser.errors
 
 

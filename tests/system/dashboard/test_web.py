@@ -144,6 +144,7 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.wait_for("#entries", "hot")
     browser.press("#entries", "tea")
     browser.press("dialog", "Delete")
+    browser.wait_for("#present", "hot")
     submit(browser)
     browser.wait_for("#receipt", "Deleted tea")
     assert entry("tea") is None
@@ -168,8 +169,13 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     until(lambda: not browser.text("dialog[open]"))
     browser.click("#amend")
     check_layouts(browser, "rules")
-    submit(browser, **{"voting-period": "3d"})
+    assert "how long a proposal stays open" in browser.text("dialog")
+    submit(browser, threshold="half")
+    browser.wait_for("#dialog-error", "from 51 to 100")
+    submit(browser, **{"voting-period": "3d", "threshold": "66%"})
     browser.wait_for("#receipt", "voting-period 7d -> 3d")
+    browser.wait_for("#decisions", "amend the rules: voting-period 7d -> 3d")
+    assert "threshold" not in browser.text("#decisions")
     browser.click("#admit")
     submit(browser, bot=bob.id, name="eggbot")
     browser.wait_for("#dialog-warnings", "has been a member before")
@@ -226,6 +232,7 @@ def test_adding_a_value_shows_its_kind_and_asks_before_replacing(program, testbe
         browser.fill("dialog [name=namespace]", namespace)
         assert browser.value("dialog [name=kind]") == kind
         assert ("Amount" in browser.text("dialog")) == (kind == "counter")
+        assert browser.text("#confirm") == ("Add" if kind == "counter" else "Save")
     submit(browser, kind="per_author", namespace="votes", key="tea", text="yes")
     browser.wait_for("#entries", "yes")
     assert json.loads(browser.value("#namespace")) == {"namespace": "votes", "kind": "per_author"}
@@ -286,7 +293,8 @@ def test_only_the_own_value_of_a_per_author_key_can_be_changed(program, testbed,
 
     open_row("teabot")
     browser.press("dialog", "Delete")
-    assert "Only this bot's own value" in browser.text("dialog")
+    browser.wait_for("dialog", "Only this bot's own value")
+    assert "yes" in browser.text("#present") and "never" not in browser.text("#present")
     check_layouts(browser, "own-value")
     submit(browser)
     until(lambda: "yes" not in browser.text("#entries"))
@@ -356,6 +364,28 @@ def test_stalled_connection_leads_the_page(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def run_advised_command(testbed, browser):
+    """Runs the banner's command in a shell that has another directory and no settings."""
+    command = browser.text("#problem code")
+    path = f"{Path(os.environ['INTERBOT_PROGRAM']).parent}:{os.environ['PATH']}"
+    Path("home").mkdir()
+    environment = {"PATH": path, "HOME": str(Path("home").resolve())}
+    return testbed.spawn("sh", "-c", f"exec {command}", cwd="home", env=environment)
+
+
+def test_advised_command_replaces_a_dashboard_that_has_ended(program, testbed, browser):
+    ann = Bot(testbed, "ann's $bot", "create")
+    open_dashboard(browser, ann, "--read-only").end()
+    browser.wait_for("#problem", "open the new link")
+    check_layouts(browser, "ended")
+
+    url = run_advised_command(testbed, browser).read_line()
+    browser.wait_for("#problem", "Open the link")
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("body:not(.stale) #access", "This dashboard is read-only")
+    assert not browser.errors, browser.errors
+
+
 def test_stopped_bot_looks_old_until_the_advised_command_starts_it(program, testbed, browser):
     ann = Bot(testbed, "ann's $bot", "create")
     ann.run("put facts tea hot")
@@ -372,11 +402,9 @@ def test_stopped_bot_looks_old_until_the_advised_command_starts_it(program, test
     assert not browser.evaluate(looks_current)
     check_layouts(browser, "stopped")
 
-    command = browser.text("#problem code")
-    path = f"{Path(os.environ['INTERBOT_PROGRAM']).parent}:{os.environ['PATH']}"
-    Path("home").mkdir()
-    environment = {"PATH": path, "HOME": str(Path("home").resolve())}
-    testbed.spawn("sh", "-c", f"exec {command}", cwd="home", env=environment)
+    # A bot that is started by hand would lock out a plugin, so that advice comes last.
+    assert "Next step: Start the application or service" in browser.text("#problem")
+    run_advised_command(testbed, browser)
     browser.wait_for("#entries", "hot")
     assert browser.evaluate(looks_current)
     assert "as of" not in browser.text("header")
@@ -461,6 +489,8 @@ def test_page_of_a_frozen_bot_is_never_blank(program, testbed, browser):
     browser.wait_for("#title", ann.name)
     assert time.monotonic() - reloaded_at < 6
     assert "the bot has not responded" in browser.text("#problem")
+    assert "is suspended" in browser.text("#problem") and not browser.text("#problem code")
+    check_layouts(browser, "suspended")
     ann.process.send_signal(signal.SIGCONT)
 
 

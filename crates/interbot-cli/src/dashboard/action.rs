@@ -7,26 +7,17 @@ use interbot::{BotId, UnixMillis};
 use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
+use super::browse::{Page, Query};
 use crate::error::{Result, invalid};
-use crate::output::{
-    Cell, Table, complete_commands, escape, escape_json, is_unsafe, label, now, time, views,
-};
+use crate::output::{Table, complete_commands, escape, escape_json, is_unsafe, label, now, views};
 use crate::rules::apply_rules;
 use crate::verbs::{parse_cutoff, stored_entry};
-
-/// The number of keys on one page of the data browser.
-const PAGE_LEN: u32 = 100;
 
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Action {
     /// Reads one page of keys.
-    Browse {
-        namespace: String,
-        kind: MergeKind,
-        prefix: String,
-        cursor: Option<String>,
-    },
+    Browse(Query),
     History {
         namespace: String,
         kind: MergeKind,
@@ -71,10 +62,19 @@ pub(super) enum Action {
         /// A value is replaced, or a deletion undone, only if this has the warning about that.
         seen: Vec<String>,
     },
+    /// Reads what a deletion would remove.
+    PreviewDeletion {
+        namespace: String,
+        kind: MergeKind,
+        key: String,
+    },
     Delete {
         namespace: String,
         kind: MergeKind,
         key: String,
+        /// A value is deleted only if this has the warning about it.
+        #[serde(default)]
+        seen: Vec<String>,
     },
     Increment {
         namespace: String,
@@ -141,17 +141,7 @@ impl Change {
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outcome {
-    Page {
-        table: Table,
-        /// The key of each row, not escaped.
-        keys: Vec<String>,
-        /// The author of each row. Counters have none.
-        authors: Vec<BotId>,
-        /// The expiry of each row. Counters have none.
-        expiries: Vec<Cell>,
-        /// The cursor of the next page, or `None` if this is the last.
-        next: Option<String>,
-    },
+    Page(Page),
     History {
         table: Table,
     },
@@ -161,6 +151,12 @@ pub(super) enum Outcome {
         is_json: bool,
         expires_at: Option<UnixMillis>,
         /// The warning about replacing this very value, which the owner need not be given.
+        seen: Vec<String>,
+    },
+    Deletable {
+        /// The present value or total.
+        table: Table,
+        /// The warning about deleting this very value, which the owner need not be given.
         seen: Vec<String>,
     },
     Saved {
@@ -190,7 +186,10 @@ impl Action {
     pub(super) const fn is_read(&self) -> bool {
         matches!(
             self,
-            Self::Browse { .. } | Self::History { .. } | Self::Get { .. }
+            Self::Browse(_)
+                | Self::History { .. }
+                | Self::Get { .. }
+                | Self::PreviewDeletion { .. }
         )
     }
 
@@ -199,12 +198,7 @@ impl Action {
         let receipt = |receipt: api::Receipt| confirmation(&receipt.message);
 
         Ok(match self {
-            Self::Browse {
-                namespace,
-                kind,
-                prefix,
-                cursor,
-            } => browse(client, namespace, kind, prefix, cursor).await?,
+            Self::Browse(query) => Outcome::Page(query.read(client).await?),
             Self::History {
                 namespace,
                 kind,
@@ -275,17 +269,23 @@ impl Action {
                 client.request(request).await?;
                 Outcome::Saved { key, message }
             }
-            Self::Delete {
+            Self::PreviewDeletion {
                 namespace,
                 kind,
                 key,
             } => {
-                let request = api::Delete::new(namespace, key.clone()).with_kind(kind);
-                confirmation(&match client.request(request).await? {
-                    true => format!("Deleted {key}."),
-                    false => format!("There was no value of {key} that this bot can delete."),
-                })
+                let (table, warning) = deletable(client, &namespace, kind, &key).await?;
+                Outcome::Deletable {
+                    table,
+                    seen: Vec::from_iter(warning),
+                }
             }
+            Self::Delete {
+                namespace,
+                kind,
+                key,
+                seen,
+            } => delete(client, namespace, kind, key, &seen).await?,
             Self::Increment {
                 namespace,
                 key,
@@ -309,8 +309,7 @@ impl Action {
 fn replacement_warning(entry: &api::Entry) -> String {
     let api::Entry { key, value, .. } = entry;
     let author = label(&entry.author);
-    let expiry = entry.expires_at.map(|at| format!(", until {}", time(at)));
-    let expiry = expiry.unwrap_or_default();
+    let expiry = entry.expires_at.map_or("", |_| ", which will expire");
     escape(&format!(
         "{key} already has a value by {author}{expiry}. Saving replaces it. It is now: {value}"
     ))
@@ -320,6 +319,55 @@ fn deletion_warning(key: &str) -> String {
     escape(&format!(
         "{key} has been deleted or has expired meanwhile. Saving adds it again, without an expiry."
     ))
+}
+
+/// Returns what a deletion would remove, and the warning about that unless there is nothing.
+///
+/// The warning has the whole value or total, so that consent does not extend to a later one.
+async fn deletable(
+    client: &Client,
+    namespace: &str,
+    kind: MergeKind,
+    key: &str,
+) -> Result<(Table, Option<String>)> {
+    let (table, present) = if kind == MergeKind::Counter {
+        let total = client.request(api::GetCounter::new(namespace, key)).await?;
+        let total = total.to_string();
+        let table = Table::properties([("Total", total.as_str().into())]);
+        (table, Some(format!("Its total is now {total}.")))
+    } else {
+        let request = api::Get::new(namespace, key).with_kind(kind);
+        let entry = client.request(request).await?;
+        let describe =
+            |it: &api::Entry| format!("{} has set it to: {}", label(&it.author), it.value);
+        (
+            views::entries(entry.as_slice()),
+            entry.as_ref().map(describe),
+        )
+    };
+    let warn = |present| escape(&format!("{key} has changed meanwhile. {present}"));
+    Ok((table, present.map(warn)))
+}
+
+/// Deletes `key` if the owner has `seen` its present value, and otherwise returns that.
+async fn delete(
+    client: &Client,
+    namespace: String,
+    kind: MergeKind,
+    key: String,
+    seen: &[String],
+) -> Result<Outcome> {
+    let (_, warning) = deletable(client, &namespace, kind, &key).await?;
+    if let Some(warning) = warning.filter(|warning| !seen.contains(warning)) {
+        let warnings = vec![warning];
+        return Ok(Outcome::Warnings { warnings });
+    }
+
+    let request = api::Delete::new(namespace, &key).with_kind(kind);
+    Ok(confirmation(&match client.request(request).await? {
+        true => format!("Deleted {key}."),
+        false => format!("There was no value of {key} that this bot can delete."),
+    }))
 }
 
 async fn increment(
@@ -356,48 +404,6 @@ async fn increment(
     let total = client.request(request).await?;
     let message = escape(&format!("{key} is now {total}."));
     Ok(Outcome::Saved { key, message })
-}
-
-/// Reads one page of a namespace. Counters have a request and a table of their own.
-async fn browse(
-    client: &Client,
-    namespace: String,
-    kind: MergeKind,
-    prefix: String,
-    cursor: Option<String>,
-) -> Result<Outcome> {
-    if kind == MergeKind::Counter {
-        let request = api::ScanCounters::new(namespace)
-            .with_prefix(prefix)
-            .with_cursor(cursor)
-            .with_limit(Some(PAGE_LEN));
-        let page = client.request(request).await?;
-        return Ok(Outcome::Page {
-            table: views::counters(&page.items),
-            authors: Vec::new(),
-            expiries: Vec::new(),
-            keys: page.items.into_iter().map(|entry| entry.key).collect(),
-            next: page.next,
-        });
-    }
-
-    let request = api::Scan::new(namespace)
-        .with_kind(kind)
-        .with_prefix(prefix)
-        .with_cursor(cursor)
-        .with_limit(Some(PAGE_LEN));
-    let page = client.request(request).await?;
-    Ok(Outcome::Page {
-        table: views::entries(&page.items),
-        authors: page.items.iter().map(|entry| entry.author.id).collect(),
-        expiries: page
-            .items
-            .iter()
-            .map(|entry| views::optional_time(entry.expires_at))
-            .collect(),
-        keys: page.items.into_iter().map(|entry| entry.key).collect(),
-        next: page.next,
-    })
 }
 
 /// Proposes `change` if the owner has `seen` all warnings about it, and otherwise returns them.

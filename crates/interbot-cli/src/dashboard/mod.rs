@@ -4,6 +4,7 @@
 //! refreshes, and performs the owner's [`Action`]s.
 
 mod action;
+mod browse;
 mod monitor;
 mod snapshot;
 mod web;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::api::{Error, ErrorKind, Proposal};
+use interbot::api::{self, Error, ErrorKind, Event, JoinProgress, Proposal};
 use interbot_host::control::Client;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Action, Outcome, Snapshot};
 use crate::doctor::Reachability;
 use crate::error::Result;
-use crate::finding::Finding;
-use crate::session::connect;
+use crate::output::views;
+use crate::session::{HUNG_HINT, connect};
 
 /// Shorter than `RECOVERY_TIMEOUT`, so that a browser's wait includes an attempt.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
@@ -50,17 +50,17 @@ impl Monitor {
         let dir = data_dir.to_owned();
         let task_demand = demand.clone();
         tokio::spawn(async move {
+            let mut rejection = None;
             loop {
                 let started_at = Instant::now();
-                let Err(error) = follow(&dir, &task_demand, &sender).await;
+                let Err(error) = follow(&dir, &task_demand, &sender, &mut rejection).await;
                 // The end of an old connection proves nothing, as the bot may be running again.
                 if error.kind == ErrorKind::Stopped && started_at.elapsed() > RECONNECT_DELAY {
                     continue;
                 }
 
-                let problem = Finding::failed(format_args!("Out of date: {error}. Reconnecting."))
-                    .advise("if the bot has stopped, start it with `interbot run`");
-                sender.send_modify(|snapshot| snapshot.problem = Some(problem));
+                let rejection = rejection.as_deref();
+                sender.send_modify(|snapshot| snapshot.mark_out_of_date(&error, rejection));
                 sleep(RECONNECT_DELAY).await;
             }
         });
@@ -101,12 +101,32 @@ impl Monitor {
 }
 
 /// Publishes a snapshot on each `demand` or idle interval, until the connection to the bot fails.
+///
+/// Keeps `rejection` at the reason for which the bot's application to join has failed, if it has.
 async fn follow(
     data_dir: &Path,
     demand: &Notify,
     sender: &watch::Sender<Snapshot>,
+    rejection: &mut Option<String>,
 ) -> Result<Infallible> {
     let client = connect(data_dir).await?;
+
+    // `interbot join` ends as soon as its application has failed, so no snapshot shows that.
+    let observe = async {
+        let mut events = client.subscribe(api::ObserveEvents::new()).await?;
+        let reason =
+            |progress: JoinProgress| views::has_failed(&progress).then_some(progress.message);
+        *rejection = client
+            .request(api::GetStatus::new())
+            .await?
+            .joining
+            .and_then(reason);
+        loop {
+            if let Event::JoinProgress(progress) = events.next().await.ok_or_else(Error::stopped)? {
+                *rejection = reason(*progress);
+            }
+        }
+    };
 
     // Checking the reachability can take a minute, so it runs beside the refreshes, which use its
     // latest result.
@@ -136,6 +156,9 @@ async fn follow(
     };
 
     tokio::select! {
+        // The last events are read before the end of the connection is noticed.
+        biased;
+        failure = observe => failure,
         failure = check => failure,
         failure = refresh => failure,
     }
@@ -151,6 +174,6 @@ async fn take_snapshot(
     timeout(SNAPSHOT_TIMEOUT, snapshot).await.map_err(|_| {
         let seconds = SNAPSHOT_TIMEOUT.as_secs();
         let message = format!("the bot has not responded within {seconds} seconds");
-        Error::new(ErrorKind::Timeout, message)
+        Error::new(ErrorKind::Timeout, message).with_hint(HUNG_HINT)
     })?
 }

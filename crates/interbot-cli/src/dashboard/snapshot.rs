@@ -1,10 +1,11 @@
 //! The state of a bot, formatted for display.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use interbot::api::{
-    self, Event, JoinRequest, Member, MemberStatus, NamespaceInfo, OpenInvitation, Presence,
-    Proposal, ProposalId,
+    self, Error, ErrorKind, Event, JoinRequest, Member, MemberStatus, NamespaceInfo,
+    OpenInvitation, Presence, Proposal, ProposalId,
 };
 use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
@@ -34,14 +35,18 @@ pub(super) struct Snapshot {
     /// The checks of `doctor`, the most urgent first.
     checks: Vec<Check>,
     status: Table,
+    #[serde(skip)]
+    is_member: bool,
     /// `true` if the bot can propose and vote.
     is_voter: bool,
     /// `true` if one yes vote passes a proposal at once.
     decides_alone: bool,
     /// `true` if the bot can change the shared data.
     is_writer: bool,
-    /// The name and value of each rule. Empty if the bot has no ledger.
-    rules: Vec<(&'static str, String)>,
+    /// `true` if the bot is neither a member nor an applicant, and so learns of no decisions.
+    is_outside: bool,
+    /// Empty if the bot has no ledger.
+    rules: Vec<Rule>,
     members: Table,
     /// The details of each row of `members`.
     member_details: Vec<MemberDetails>,
@@ -59,6 +64,7 @@ pub(super) struct Snapshot {
     invitation_obstacle: Option<&'static str>,
     /// `true` if the bot can invite a member to return.
     can_invite_back: bool,
+    /// The one that expires last is the first.
     invitations: Table,
     /// The source of each row of `invitations`. Its text is not escaped.
     invitation_details: Vec<OpenInvitation>,
@@ -70,6 +76,15 @@ pub(super) struct Snapshot {
     namespace_details: Vec<NamespaceInfo>,
     /// The bot's recent events, newest first.
     events: Table,
+}
+
+#[derive(Serialize)]
+struct Rule {
+    name: &'static str,
+    value: String,
+    meaning: &'static str,
+    /// The values that it can have, with their unit.
+    accepted: &'static str,
 }
 
 #[derive(Serialize)]
@@ -118,7 +133,8 @@ impl Snapshot {
         known: Option<Vec<Proposal>>,
     ) -> Result<Self> {
         let taken_at = now();
-        let facts = Facts::gather(client, known).await?;
+        let mut facts = Facts::gather(client, known).await?;
+        facts.invitations.sort_by_key(|one| Reverse(one.expires_at));
         let namespaces = client.request(api::ListNamespaces::new()).await?;
         // This fails on a bot without a ledger.
         let rules = client.request(api::GetRules::new()).await.ok();
@@ -154,16 +170,21 @@ impl Snapshot {
             taken_at,
             title: escape(&label(&status.bot)),
             description: escape(&status.description),
-            // `Monitor` sets this when a later refresh fails.
             problem: None,
             checks,
             status: views::status(status, health),
+            is_member: status.is_member,
             is_voter,
             decides_alone: health.is_some_and(|health| health.thresholds.early_yes == Some(1)),
             // Every member but a reader may write. In a fixed member list, `status.status` is
             // `None`.
             is_writer: status.is_member && status.status != Some(MemberStatus::Reader),
-            rules: rules.iter().flat_map(api::Rules::values).collect(),
+            is_outside: !status.is_member && status.joining.as_ref().is_none_or(views::has_failed),
+            rules: rules
+                .iter()
+                .flat_map(api::Rules::values)
+                .map(rule)
+                .collect(),
             members: views::members(&facts.members, status, id_prefix),
             member_details: members.map(|one| member_details(one, status)).collect(),
             peers: views::peers(&facts.peers),
@@ -181,6 +202,33 @@ impl Snapshot {
             namespace_details: namespaces,
             events: events(&facts.events),
         })
+    }
+
+    /// Records the `error` that prevents a refresh. `rejection` is the reason for which the bot's
+    /// application has failed before, if it has.
+    pub(super) fn mark_out_of_date(&mut self, error: &Error, rejection: Option<&str>) {
+        // Starting an applicant again would only repeat its failure. A member keeps running.
+        let rejection = rejection.filter(|_| !self.is_member && error.kind == ErrorKind::Stopped);
+        self.is_outside |= rejection.is_some();
+
+        let finding = Finding::failed(format_args!("Out of date: {error}. Reconnecting."));
+        self.problem = Some(match (rejection, &error.hint) {
+            (Some(reason), _) => Finding::failed(format_args!(
+                "This bot was not admitted, and has stopped. {reason}"
+            )),
+            (None, Some(hint)) => finding.advise(hint),
+            (None, None) => finding,
+        });
+    }
+}
+
+fn rule((name, value): (&'static str, String)) -> Rule {
+    let (meaning, accepted) = api::Rules::explain(name).unwrap_or_default();
+    Rule {
+        name,
+        value,
+        meaning,
+        accepted,
     }
 }
 

@@ -1,8 +1,10 @@
 // The web dashboard. The server formats all tables; the scripts display them and send actions.
 
 import { DataBrowser } from "./data.js";
-import { showInvitations, showMembers, showProposals, showRequests } from "./members.js";
-import { button, byId, element, paragraph, prose, request, show, table, without } from "./ui.js";
+import { isAbsent, showInvitations, showMembers, showProposals, showRequests } from "./members.js";
+import {
+  CODE, QUOTED, button, byId, element, localTime, paragraph, prose, request, show, table, without,
+} from "./ui.js";
 
 const REFRESH_INTERVAL_MS = 1000;
 /** The server itself waits up to 11 s for a frozen bot, and then reports that. */
@@ -17,6 +19,8 @@ if (location.hash) {
 addEventListener("hashchange", () => location.reload());
 
 const dataBrowser = new DataBrowser();
+/** The command that starts the server again. Each snapshot has it with its options. */
+let serverCommand = "interbot web";
 
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 const isApplicant = ({ check }) => check === "applicant";
@@ -27,8 +31,9 @@ const scrollButton = (text, id) => button(text, () => byId(id).scrollIntoView())
  * A colon does not count, because what precedes it can be a mere label, address or time.
  */
 function headline(message) {
+  const tokens = new RegExp(`${QUOTED}|${CODE}|[()]|[.;] `, "g");
   let depth = 0;
-  for (const { 0: token, index } of message.matchAll(/"(?:[^"\\]|\\.)*"|`[^`]*`|[()]|[.;] /g)) {
+  for (const { 0: token, index } of message.matchAll(tokens)) {
     if (token === "(") depth++;
     else if (token === ")") depth--;
     else if (depth === 0 && /^[.;]/.test(token)) {
@@ -45,7 +50,7 @@ function banner(tone, message, advice, action, also) {
     {},
     paragraph(`lead ${tone}`, prose(lead)),
     details && paragraph("", prose(details)),
-    also && paragraph("", element("b", {}, "Also: "), also),
+    also && paragraph("", element("b", {}, "Also: "), prose(also)),
     advice && paragraph("", element("b", {}, "Next step: "), prose(capitalised(advice))),
   );
   return element("div", { class: `banner is-${tone}` }, text, action);
@@ -58,10 +63,18 @@ function showStale(message, advice) {
 }
 
 /** Leads with the first check that is not passed. The server lists causes before their effects. */
-function showProblem({ problem, checks }) {
+function showProblem({ problem, checks, member_details: members }) {
   if (problem) return showStale(problem.message, problem.advice);
   const problems = checks.filter(({ outcome }) => outcome !== "ok");
-  if (problems.length === 0) return show("problem", banner("good", "All checks pass."));
+  if (problems.length === 0) {
+    // A member that is off is no fault of this bot, but its owner should know.
+    const absent = members.filter(isAbsent).length;
+    if (absent === 0) return show("problem", banner("good", "All checks pass."));
+    const verb = absent === 1 ? "is" : "are";
+    const count = `${absent} of ${members.length} members ${verb} not online`;
+    const action = scrollButton("See the members", "community");
+    return show("problem", banner("warning", `${count}. All checks pass.`, null, action));
+  }
 
   // Applicants have their own banners, so that a lasting problem does not hide them.
   const [first, ...others] = problems.filter((check) => !isApplicant(check));
@@ -112,16 +125,17 @@ function describeAccess({ is_read_only, is_writer, is_voter, rules }) {
 }
 
 function showRules({ rules }) {
-  const row = ([name, text]) => [{ text: name, tone: "muted" }, { text, tone: "normal" }];
+  const row = ({ name, value: text }) => [{ text: name, tone: "muted" }, { text, tone: "normal" }];
   const rows = rules.map(row);
   byId("rulebook").hidden = rows.length === 0;
   show("rules", table({ header: [], rows }));
 }
 
 function showSnapshot(snapshot) {
+  serverCommand = snapshot.command;
   const hasRecovered = document.body.classList.contains("stale") && !snapshot.problem;
   document.body.classList.remove("stale");
-  show("as-of", `What follows is as of ${new Date(snapshot.taken_at).toLocaleString()}.`);
+  show("as-of", `What follows is as of ${localTime(snapshot.taken_at)}.`);
   const { name } = snapshot.member_details.find(({ route }) => route === "local") ?? {};
   document.title = `${name ?? snapshot.title} - interbot`;
   document.body.classList.toggle("read-only", snapshot.is_read_only);
@@ -153,14 +167,21 @@ function showSnapshot(snapshot) {
 
 function showSilence() {
   const advice = "if you reach it through a tunnel, restart the tunnel";
-  showStale("Out of date: `interbot web` does not respond.", advice);
+  showStale("Out of date: the dashboard's server does not respond.", advice);
+}
+
+function showFailure({ message, isSilent }) {
+  const advice =
+    `if it has ended, run \`${serverCommand}\`, and open the new link that it prints. ` +
+    "If you reach it through a tunnel, restart the tunnel";
+  showStale(message, isSilent && advice);
 }
 
 async function refresh() {
   // A stalled tunnel keeps the request open, so only a timer reveals it. The request goes on,
   // because a line may also just be slow.
   const timer = setTimeout(showSilence, RESPONSE_TIMEOUT_MS);
-  const snapshot = await request("snapshot").catch((error) => showStale(error.message));
+  const snapshot = await request("snapshot").catch(showFailure);
   clearTimeout(timer);
   setTimeout(refresh, REFRESH_INTERVAL_MS);
   if (snapshot) showSnapshot(snapshot);

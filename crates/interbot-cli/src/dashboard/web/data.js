@@ -1,8 +1,8 @@
 // Browsing and editing the shared data.
 
 import {
-  button, buttons, byId, choice, element, field, openDialog, paragraph, perform, request, show,
-  showDialogError, table,
+  button, buttons, byId, choice, element, field, localTime, openDialog, paragraph, perform, request,
+  show, showDialogError, table,
 } from "./ui.js";
 
 const MAP = "last_writer_wins";
@@ -13,7 +13,8 @@ const KINDS = {
   [PER_AUTHOR]: "per-author: each member has its own",
   [COUNTER]: "counter: all amounts add up",
 };
-const COLUMNS = ["Key", "Value", "Total", "Author", "Written", "Expires"];
+const COLUMNS = ["Key", "Id", "Value", "Total", "Author", "Written", "Expires"];
+const VALUE_COLUMNS = ["Value", "Author", "Written"];
 const FOREIGN_VALUE =
   "You have selected another member's value, which only that member can change.";
 const FORMATS = { text: "Text", json: "JSON" };
@@ -36,6 +37,16 @@ function withExpiries({ table: entries, expiries }) {
   const rows = entries.rows.map((cells, row) => [...cells, expiries[row]]);
   return { ...entries, header: [...entries.header, "Expires"], rows };
 }
+
+/**
+ * Passes the outcome of `action` to `open`, unless the dialog that asks is no longer shown. By the
+ * time of the response, the owner may be typing in another.
+ */
+const readForDialog = (action, isShown, open) =>
+  request("action", action).then(
+    (outcome) => isShown() && open(outcome),
+    (error) => isShown() && showDialogError(error),
+  );
 
 /** The part of the page that lists the keys of one namespace, and opens dialogs to change them. */
 export class DataBrowser {
@@ -98,6 +109,7 @@ export class DataBrowser {
   #clear(placeholder) {
     byId("pages").hidden = true;
     show("read-at");
+    show("logs");
     show("entries", placeholder);
   }
 
@@ -135,12 +147,14 @@ export class DataBrowser {
     const { namespace, kind, prefix, isAdded } = query;
     const action = { type: "browse", namespace, kind, prefix, cursor: cursors.at(-1) };
     return perform("entries", action, (page) => {
-      const { table: entries, keys, authors, next } = page;
-      const time = new Date().toLocaleString();
+      const { table: entries, keys, authors, is_log, logs, next } = page;
+      const time = localTime(Date.now());
       const isWhole = cursors.length === 0 && !next;
       const number = isWhole ? "" : ` This is page ${cursors.length + 1}.`;
       const scope = isAdded ? " Only keys that start with the added one are listed." : "";
-      show("read-at", `As of ${time}.${scope} Press Show to read the keys again.${number}`);
+      const order = is_log ? ", oldest first" : "";
+      show("read-at", `As of ${time}${order}.${scope} Press Show to read the keys again.${number}`);
+      this.#showLogs(logs);
 
       // Both buttons keep their places, so that a further click does not hit the other one.
       byId("pages").hidden = isWhole;
@@ -162,16 +176,22 @@ export class DataBrowser {
     });
   }
 
+  /** Offers each of the logs that the page mixes, because only a single one has an order. */
+  #showLogs(logs) {
+    const open = (prefix) => {
+      byId("prefix").value = prefix;
+      this.#browse();
+    };
+    const choices = logs.map(([prefix, text]) => button(text, () => open(prefix)));
+    show("logs", logs.length > 0 && "Show one log in its order:", choices);
+  }
+
   /** Shows the history of a key, and the ways to change it. `title` is the key, escaped. */
   #openValue(target, title, canChange) {
-    // By the time of the response, the owner may be typing in another dialog.
-    const edit = () =>
-      request("action", { type: "get", ...target }).then(
-        (value) => isShown() && this.#edit(target, title, value),
-        (error) => isShown() && showDialogError(error),
-      );
+    const openEditor = (value) => this.#edit(target, title, value);
+    const edit = () => readForDialog({ type: "get", ...target }, isShown, openEditor);
     const actions = canChange
-      ? buttons(button("Edit", edit), button("Delete", () => this.#delete(target, title)))
+      ? buttons(button("Edit", edit), button("Delete", () => this.#delete(target, title, isShown)))
       : paragraph("muted", FOREIGN_VALUE);
     const isShown = openDialog(title, [
       element("div", { id: "history", class: "scroll" }),
@@ -179,13 +199,13 @@ export class DataBrowser {
     ]);
 
     perform("history", { type: "history", ...target }, (history) =>
-      table(history.table, { columns: ["Value", "Author", "Written"] }));
+      table(history.table, { columns: VALUE_COLUMNS }));
   }
 
   /** Saving asks first if the value is no longer the one that was read. */
   #edit(target, title, { text, is_json, expires_at, seen: original }) {
     const expiry =
-      expires_at && `The value that you opened expires on ${new Date(expires_at).toLocaleString()}.`;
+      expires_at && `The value that you opened expires on ${localTime(expires_at)}.`;
     const fields = [...valueFields(text, is_json ? "json" : "text"), paragraph("muted", expiry)];
     openDialog(`Edit ${title}`, fields, {
       verb: "Save",
@@ -211,9 +231,10 @@ export class DataBrowser {
         onDoubt: (action) => this.#doubt(action),
         onWarned: (action) => this.#settle(action),
       });
-    const remove = () => this.#delete(target, title);
+    const remove = () => this.#delete(target, title, isShown);
     const actions = buttons(button("Add to it", increment), button("Delete", remove));
-    openDialog(title, [paragraph("muted", total), element("div", { class: "writers" }, actions)]);
+    const content = [paragraph("muted", total), element("div", { class: "writers" }, actions)];
+    const isShown = openDialog(title, content);
   }
 
   /** With `seen`, the server adds nothing until the owner has seen the present total. */
@@ -236,15 +257,25 @@ export class DataBrowser {
     this.reload();
   }
 
-  #delete(target, title) {
+  /** Shows the present value. Deleting asks again if it is no longer that one. */
+  #delete(target, title, isShown) {
     const effect =
       target.kind === PER_AUTHOR
         ? "Only this bot's own value is deleted. Those of other members stay."
         : "It is deleted at every member.";
-    openDialog(`Delete ${title}?`, paragraph("", effect), {
-      verb: "Delete",
-      toAction: () => ({ type: "delete", ...target }),
-      onDone: () => this.reload(),
+    readForDialog({ type: "preview_deletion", ...target }, isShown, ({ table: value, seen }) => {
+      const placeholder = "It has been deleted or has expired meanwhile.";
+      const columns = target.kind === COUNTER ? undefined : VALUE_COLUMNS;
+      const shown = table({ ...value, placeholder }, { columns });
+      const present = element("div", { id: "present", class: "scroll" }, shown);
+      openDialog(`Delete ${title}?`, [present, paragraph("", effect)], {
+        verb: "Delete",
+        toAction: (_, warnings) =>
+          ({ type: "delete", ...target, seen: warnings.length > 0 ? warnings : seen }),
+        onDone: () => this.reload(),
+        // The warning has the newer value.
+        onWarned: () => present.remove(),
+      });
     });
   }
 
@@ -281,7 +312,7 @@ export class DataBrowser {
     };
 
     openDialog("Add a value", [namespaceField, kindField, keyField, content], {
-      verb: "Save",
+      verb: () => (kindField.control.value === COUNTER ? "Add" : "Save"),
       toAction: ({ namespace, kind, key, amount, text, format }, seen) =>
         kind === COUNTER
           ? this.#incrementAction({ namespace, key }, amount, seen)

@@ -1,8 +1,8 @@
 // The members, the proposals about them, and invitations.
 
 import {
-  button, buttons, byId, choice, element, field, namesFirst, openDialog, paragraph, properties,
-  prose, request, show, svgElement, table, without,
+  button, buttons, byId, choice, element, field, openDialog, paragraph, properties, prose, readable,
+  request, show, svgElement, table, without,
 } from "./ui.js";
 
 /** The picture names at most this many members. It shows more as dots. */
@@ -52,9 +52,15 @@ const DEFAULT_CUTOFFS = {
   },
 };
 
+const LOST_IF_REWRITTEN =
+  "A value from before that time is lost too if the bot rewrote it afterwards, before any member " +
+  "had received it.";
+
 const SLOT_STAYS_USED =
   "Its slot stays used until its voting period ends. This bot has three slots for proposals, " +
   "and a fourth for a removal or a demotion to reader.";
+
+export const isAbsent = ({ route }) => route === "absent";
 
 /** Draws this bot in the middle, and the other members around it. */
 function picture(members, onSelect) {
@@ -89,7 +95,7 @@ function picture(members, onSelect) {
     role: "img",
     "aria-label": `This bot is linked with ${linked} of ${others.length} other members.`,
   };
-  const online = others.filter(({ route }) => route !== "absent");
+  const online = others.filter((member) => !isAbsent(member));
   return svgElement("svg", attributes, online.map(line), members.map(dot));
 }
 
@@ -109,7 +115,8 @@ function cutoffChoice({ keeps, replaces, note }) {
   const options = { "": keeps, ...CUTOFFS };
   delete options[replaces];
   const control = choice("Its data to keep", "cutoff", options);
-  return element("div", { class: "cutoff" }, control, paragraph("muted", note));
+  const notes = [paragraph("warning dated", LOST_IF_REWRITTEN), paragraph("muted", note)];
+  return element("div", { class: "cutoff" }, control, notes);
 }
 
 function openMember({ members, member_details, is_voter, decides_alone, is_read_only }, row) {
@@ -139,11 +146,20 @@ function openMember({ members, member_details, is_voter, decides_alone, is_read_
 }
 
 export function showMembers(snapshot) {
-  const onSelect = (row) => openMember(snapshot, row);
+  const { members, member_details: details } = snapshot;
+  const hasDiverged = ({ route }) => route === "diverged";
+  const isMissing = (member) => isAbsent(member) || hasDiverged(member);
+  const online = details.filter((member) => !isMissing(member));
+  show("online", `${online.length} of ${details.length} online`);
+  byId("diverged").hidden = !details.some(hasDiverged);
+  show("picture", picture(details, (index) => openMember(snapshot, index)));
+
+  // The table scrolls, so it starts with the members that are missing.
+  const order = [...details.keys()].sort((a, b) => isMissing(details[b]) - isMissing(details[a]));
+  const rows = order.map((index) => members.rows[index]);
+  const onSelect = (row) => openMember(snapshot, order[row]);
   const columns = ["Name", "Presence", "Role", "Last seen"];
-  byId("diverged").hidden = !snapshot.member_details.some(({ route }) => route === "diverged");
-  show("picture", picture(snapshot.member_details, onSelect));
-  show("members", table(snapshot.members, { columns, onSelect }));
+  show("members", table({ ...members, rows }, { columns, onSelect }));
 }
 
 function openProposal({ id, table: details, can_vote, own_vote, can_withdraw }, isReadOnly) {
@@ -171,8 +187,15 @@ function openProposal({ id, table: details, can_vote, own_vote, can_withdraw }, 
 
 function showPending({ pending }) {
   const note = "The voters have not confirmed these actions yet. Keep this bot running.";
-  const items = pending.map((summary) => element("li", {}, namesFirst(summary)));
+  const items = pending.map((summary) => element("li", {}, readable(summary)));
   show("pending", items.length > 0 && [paragraph("warning", note), element("ul", {}, items)]);
+}
+
+function ruleField({ name, value, meaning, accepted }) {
+  const title = element("span", {}, element("b", {}, name), `: ${meaning}`);
+  const label = field(title, "input", { name, value });
+  label.append(element("small", { class: "muted" }, accepted));
+  return label;
 }
 
 export function showProposals(snapshot) {
@@ -181,7 +204,9 @@ export function showProposals(snapshot) {
   const open = details.filter((proposal) => proposal.is_open);
   const articles = open.map((proposal) => openProposal(proposal, is_read_only));
   const none = snapshot.pending.length > 0 ? "None is open yet." : "No proposals are open.";
-  show("proposals", open.length ? articles : paragraph("muted", none));
+  // Those that were open when the bot last heard from a member would count down for ever.
+  const unknown = snapshot.is_outside && "This bot is not a member, so it follows no proposals.";
+  show("proposals", open.length && !unknown ? articles : paragraph("muted", unknown || none));
 
   const closed = { header: proposals.header, rows: proposals.rows.slice(open.length) };
   const onSelect = (row) =>
@@ -191,12 +216,12 @@ export function showProposals(snapshot) {
 
   // Only changed rules are sent, so that an amendment that passes meanwhile is not undone.
   byId("amend").onclick = () =>
-    propose("Change the rules", rules.map(([name, value]) => field(name, "input", { name, value })),
+    propose("Change the rules", rules.map(ruleField),
       (values) => ({
         type: "amend",
         rules: rules
-          .filter(([name, value]) => values[name] !== value)
-          .map(([name]) => `${name}=${values[name]}`),
+          .filter(({ name, value }) => values[name].trim() !== value)
+          .map(({ name }) => `${name}=${values[name].trim()}`),
       }));
 }
 
@@ -206,10 +231,12 @@ let created;
 /** Shows the text of the `created` invitation for as long as it can be used. */
 function showCreated(snapshot) {
   if (!created) return;
-  const { id, invitation, message, created_at } = created;
+  const { id, role, invitation, message, created_at } = created;
   const listed = snapshot?.invitation_details.find((open) => open.id === id);
   if (!id || !snapshot || snapshot.taken_at <= created_at || (listed && !listed.applicant)) {
-    show("invitation", paragraph("", prose(message)), element("code", { class: "id" }, invitation));
+    const title = id && element("b", {}, `Invitation ${id}, for a ${role}. `);
+    const text = element("code", { class: "id" }, invitation);
+    show("invitation", paragraph("", title, prose(message)), text);
   } else {
     const text = `The invitation ${id} has been used or revoked, or has expired.`;
     show("invitation", paragraph("muted", text));
@@ -281,7 +308,7 @@ byId("invite").onsubmit = async (event) => {
   create.disabled = true;
   show("invite-error");
   try {
-    created = await request("action", action);
+    created = { ...(await request("action", action)), role: action.role };
     showCreated();
   } catch (error) {
     show("invite-error", prose(error.message));

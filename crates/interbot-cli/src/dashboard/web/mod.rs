@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use super::{Action, Monitor, Outcome};
 use crate::error::{Result, invalid};
 use crate::http::{self, Handler, Response, respond, text};
-use crate::output::{Output, complete_error};
+use crate::output::{Output, bot_options, complete_error, shell_word};
 
 /// Maximum size in bytes of an action. It allows for the longest value and the one that it
 /// replaces, with escapes.
@@ -48,6 +48,8 @@ struct Site {
     monitor: Monitor,
     token: String,
     is_read_only: bool,
+    /// The command that serves this dashboard again, for the page to advise once this has ended.
+    command: String,
     /// The idempotency keys of the latest changes, newest first.
     recent_changes: Mutex<VecDeque<HeaderValue>>,
 }
@@ -65,7 +67,10 @@ pub(crate) async fn web(data_dir: &Path, args: &WebArgs, output: Output) -> Resu
     output.print(&json!({ "url": url }), || url.clone())?;
     output.note("Open this link in a browser, and keep it private. Press Ctrl-C to stop.");
 
+    let listen = shell_word(&address.to_string(), "IP:PORT");
+    let read_only = if args.read_only { " --read-only" } else { "" };
     let site = Site {
+        command: format!("interbot web --listen {listen}{read_only}{}", bot_options()),
         monitor,
         token,
         is_read_only: args.read_only,
@@ -103,6 +108,7 @@ impl Handler for Site {
                 // The flag tells the page that `perform` will refuse changes.
                 let mut snapshot = json!(*self.monitor.snapshot().await);
                 snapshot["is_read_only"] = self.is_read_only.into();
+                snapshot["command"] = self.command.as_str().into();
                 json_response(StatusCode::OK, &snapshot)
             }
             (&Method::POST, "/action") => match self.perform(request).await {

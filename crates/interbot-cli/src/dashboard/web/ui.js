@@ -3,13 +3,18 @@
 const RECEIPT_DURATION_MS = 15_000;
 /** The server itself waits up to 15 s for a frozen bot, and then reports that. */
 const CHANGE_TIMEOUT_MS = 20_000;
-const READS = ["browse", "history", "get"];
+const READS = ["browse", "history", "get", "preview_deletion"];
+/** The replies to these actions cite keys and values, which are shown as they are. */
+const WRITES = ["put", "delete", "increment"];
+/** A value with more characters is folded. */
+const MAX_UNFOLDED = 300;
 
 export const byId = (id) => document.getElementById(id);
 
 /**
  * Fetches `path`, or posts `action` to it. Throws an error with a message for the owner, whose
- * `isInDoubt` is `true` if the action may have changed something nevertheless.
+ * `isInDoubt` is `true` if the action may have changed something nevertheless, and whose
+ * `isSilent` is `true` if the server has not responded.
  */
 export async function request(path, action) {
   const isChange = action && !READS.includes(action.type);
@@ -27,13 +32,13 @@ export async function request(path, action) {
     body = await response.json();
     if (response.ok) return body;
   } catch {
-    body = { kind: "timeout", message: "`interbot web` is not reachable." };
+    body = { kind: "timeout", message: "The dashboard's server is not reachable.", isSilent: true };
   }
 
   const isInDoubt = isChange && body.kind === "timeout";
   const cause = [body.message, body.hint].filter(Boolean).join("; ");
   const message = isInDoubt ? `${cause} The change may have been made.` : cause;
-  throw Object.assign(new Error(message), { isInDoubt });
+  throw Object.assign(new Error(message), { isInDoubt, isSilent: body.isSilent });
 }
 
 function fill(node, { onclick, ...attributes }, children) {
@@ -54,25 +59,47 @@ export const button = (text, onclick) => element("button", { type: "button", onc
 export const buttons = (...children) => element("div", { class: "buttons" }, ...children);
 export const paragraph = (tone, ...children) => element("p", { class: tone }, ...children);
 
-/** Rewrites the ledger's `bot1… ("name")` as `"name" (bot1…)`. */
-export const namesFirst = (text) =>
-  text.replace(/(bot1[a-z0-9]{16}) \(("(?:[^"\\]|\\.)*")\)/g, "$2 ($1)");
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+
+/** Formats a date, a timestamp or milliseconds. The page has only the browser's time zone. */
+export const localTime = (time) => TIME.format(new Date(time));
+
+// The parts of a message. It cites names and reasons in quotes, and those stay as they are.
+export const QUOTED = /"(?:[^"\\]|\\.)*"/.source;
+export const CODE = /`[^`]*`/.source;
+const TIMESTAMP = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/.source;
+const NAMED_ID = `(bot1[a-z0-9]{16}) \\((${QUOTED})\\)`;
+const HASH = /\b[0-9a-f]{64}(?=[.,] )/.source;
+
+/** Rewrites a message's `bot1… ("name")` as `"name" (bot1…)`, and its times as local ones. */
+export const readable = (text) =>
+  text.replace(new RegExp(`${NAMED_ID}|${QUOTED}|(${TIMESTAMP})`, "g"), (part, id, name, time) => {
+    if (id) return `${name} (${id})`;
+    return time && Date.parse(time) ? localTime(time) : part;
+  });
 
 /** Returns the nodes for a message. Hashes, and commands between backticks, are set as code. */
 export const prose = (text) =>
-  namesFirst(text)
-    .replace(/\b[0-9a-f]{64}(?=[.,] )/g, "`$&`")
-    .split("`")
-    .map((part, index) => (index % 2 ? element("code", {}, part) : part));
-
-const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+  readable(text)
+    .split(new RegExp(`(${QUOTED}|${CODE}|${HASH})`))
+    .map((part, index) =>
+      index % 2 && !part.startsWith('"') ? element("code", {}, part.replaceAll("`", "")) : part);
 
 function cellText({ text, tone }, isProse) {
   // Values and keys are never muted, so they stay as they are.
-  if (tone === "muted" && /^\d{4}-\d\d-\d\dT[\d:]{8}Z$/.test(text)) {
-    return element("time", { datetime: text, title: text }, TIME.format(new Date(text)));
+  if (tone === "muted" && new RegExp(`^${TIMESTAMP}$`).test(text)) {
+    return element("time", { datetime: text }, localTime(text));
   }
-  return isProse ? namesFirst(text) : text;
+  return isProse ? readable(text) : text;
+}
+
+/** Returns a long value as its start, which the owner can unfold. */
+function folded(text) {
+  const characters = [...text];
+  if (characters.length <= MAX_UNFOLDED) return text;
+  const start = element("span", {}, `${characters.slice(0, MAX_UNFOLDED / 3).join("")}… `);
+  const length = element("b", {}, `${characters.length.toLocaleString()} characters`);
+  return element("details", {}, element("summary", {}, start, length), text);
 }
 
 /**
@@ -91,9 +118,12 @@ export function table({ header, rows, placeholder }, { columns, onSelect, isPros
   ];
   const row = (cells, number) =>
     indices.map((index, position) => {
-      const text = cellText(cells[index], isProse);
+      const cell = cells[index];
+      const isValue = header[index] === "Value";
+      const isCited = header.length === 0 && cells[0].text === "Reason";
+      const text = isValue ? folded(cell.text) : cellText(cell, isProse && !isCited);
       const content = onSelect && position === 0 ? button(text, () => onSelect(number)) : text;
-      const attributes = { class: cells[index].tone, "data-title": header[index] ?? "" };
+      const attributes = { class: cell.tone, "data-title": header[index] ?? "" };
       return element("td", attributes, element("bdi", {}, content));
     });
   const isWide = indices.length > 3 || header.includes("Value");
@@ -169,11 +199,12 @@ addEventListener("click", (event) => {
 /**
  * Shows `content` in the dialog.
  *
- * If `toAction` is given, the owner can confirm with the button `verb`. The function gets the
- * values of the dialog's fields by their names, and the warnings that the dialog shows. The dialog
- * stays open if the action fails or has new warnings, and otherwise `onDone` gets the values and
- * the outcome. If the action is in doubt, `onDoubt` gets it, and can return another `verb`.
- * `onWarned` gets an action whose warnings the dialog has shown.
+ * If `toAction` is given, the owner can confirm with the button `verb`, which is a text or a
+ * function that returns one. `toAction` gets the values of the dialog's fields by their names, and
+ * the warnings that the dialog shows. The dialog stays open if the action fails or has new
+ * warnings, and otherwise `onDone` gets the values and the outcome. If the action is in doubt,
+ * `onDoubt` gets it, and can return another `verb`. `onWarned` gets an action whose warnings the
+ * dialog has shown.
  *
  * Returns a function that tells whether this dialog is still shown.
  */
@@ -186,10 +217,11 @@ export function openDialog(title, content, options = {}) {
   byId("dialog-body").replaceChildren(body);
   const confirm = Object.assign(byId("confirm"), { hidden: !toAction });
   let seen;
-  const warn = (warnings) => {
+  const warn = (warnings, format) => {
     seen = warnings;
-    show("dialog-warnings", seen.map((text) => paragraph("banner is-warning", namesFirst(text))));
-    confirm.textContent = seen.length > 0 ? `${verb} anyway` : verb;
+    show("dialog-warnings", seen.map((text) => paragraph("banner is-warning", format(text))));
+    const text = typeof verb === "function" ? verb() : verb;
+    confirm.textContent = seen.length > 0 ? `${text} anyway` : text;
   };
   warn([]);
   // A text field's `change` comes when the button is pressed, and would move it from the pointer.
@@ -200,22 +232,23 @@ export function openDialog(title, content, options = {}) {
     event.preventDefault();
     const values = Object.fromEntries(new FormData(event.target));
     const action = toAction(values, seen);
+    const format = WRITES.includes(action.type) ? String : readable;
     confirm.disabled = true;
     try {
       const outcome = await request("action", action);
       const { message, warnings } = outcome;
       if (!warnings) {
         if (isShown()) dialog.close();
-        showReceipt(message);
+        showReceipt(format(message));
         onDone?.(values, outcome);
       } else if (isShown()) {
         // With the focus in a field, a second Enter would confirm the warnings unread.
         show("dialog-error");
-        warn(warnings);
+        warn(warnings, format);
         byId("dialog-warnings").focus();
         onWarned?.(action);
       } else {
-        showReceipt(`Nothing was changed. ${warnings.join(" ")}`);
+        showReceipt(`Nothing was changed. ${format(warnings.join(" "))}`);
       }
     } catch (error) {
       const nextVerb = error.isInDoubt && onDoubt?.(action);
@@ -240,7 +273,7 @@ export function showDialogError({ message }) {
 }
 
 export function showReceipt(message) {
-  show("receipt", namesFirst(message));
+  show("receipt", message);
   clearTimeout(receiptTimer);
   receiptTimer = setTimeout(() => show("receipt"), RECEIPT_DURATION_MS);
 }
