@@ -45,7 +45,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     routes = "[...document.querySelectorAll('#picture g')].map((g) => g.classList[0])"
     until(lambda: browser.evaluate(routes) == ["local", "direct", "absent", "direct"])
     check_layouts(browser, "calm")
-    browser.emulate(1200, 955, "light")
+    browser.emulate(1200, 1040, "light")
     browser.screenshot(Path("overview.png"))
     browser.press("#members", "newsbot")
     assert "headlines" in browser.text("dialog")
