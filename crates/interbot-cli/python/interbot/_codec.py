@@ -1,9 +1,11 @@
 """Converts durations, and parsed JSON to the dataclasses in `interbot.types`."""
 
 import dataclasses
+import functools
 import math
 import types
 import typing
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, Literal, TypeAlias
 
@@ -11,6 +13,8 @@ from ._json import json_name
 
 Duration: TypeAlias = float | timedelta
 """A time span. A number is in seconds."""
+
+_Decoder: TypeAlias = Callable[[Any], Any]
 
 
 def millis(duration: Duration) -> int:
@@ -27,20 +31,62 @@ def decode(hint: Any, value: Any) -> Any:
 
     For the sake of newer bots, unknown fields are ignored, and an unknown variant stays a `dict`.
     """
+    return _decoder(hint)(value)
+
+
+@functools.cache
+def _decoder(hint: Any) -> _Decoder:
+    """Returns the conversion to `hint`. Inspecting a type takes far longer than converting."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
-    if value is None:
+    if hint is bool:
         # A flag that is not set can be omitted.
-        return False if hint is bool else None
+        return lambda value: False if value is None else value
     if origin is list:
-        return [decode(arguments[0], item) for item in value]
+        decode_item = _decoder(arguments[0])
+        return lambda items: None if items is None else list(map(decode_item, items))
     if origin is dict:
-        return {key: decode(arguments[1], item) for key, item in value.items()}
+        return _dict_decoder(_decoder(arguments[1]))
     if origin in (typing.Union, types.UnionType):
-        return decode(next((o for o in arguments if _matches(o, value)), Any), value)
+        return _union_decoder(arguments)
     if isinstance(hint, type) and dataclasses.is_dataclass(hint):
-        fields = dataclasses.fields(hint)
-        return hint(**{f.name: decode(f.type, value.get(json_name(f))) for f in fields})
+        return _dataclass_decoder(hint)
+    return _unchanged
+
+
+def _unchanged(value: Any) -> Any:
     return value
+
+
+def _dict_decoder(decode_item: _Decoder) -> _Decoder:
+    def decode_dict(items: Any) -> Any:
+        return None if items is None else {key: decode_item(item) for key, item in items.items()}
+
+    return decode_dict
+
+
+def _union_decoder(variants: tuple[Any, ...]) -> _Decoder:
+    # Only an array or an object can match a variant.
+    if all(variant is bool or _decoder(variant) is _unchanged for variant in variants):
+        return _unchanged
+    return lambda value: decode(next((it for it in variants if _matches(it, value)), Any), value)
+
+
+def _dataclass_decoder(cls: Any) -> _Decoder:
+    hints = typing.get_type_hints(cls)
+    fields = [(it.name, json_name(it), _decoder(hints[it.name])) for it in dataclasses.fields(cls)]
+    set_field = object.__setattr__
+
+    def decode_object(members: Any) -> Any:
+        if members is None:
+            return None
+        # The constructor of a frozen class is slow, and those in `interbot.types` check nothing.
+        instance = object.__new__(cls)
+        for name, member, decode_field in fields:
+            value = members.get(member)
+            set_field(instance, name, value if decode_field is _unchanged else decode_field(value))
+        return instance
+
+    return decode_object
 
 
 def _matches(hint: Any, value: Any) -> bool:

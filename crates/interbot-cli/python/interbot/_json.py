@@ -68,7 +68,11 @@ def json_name(field: "dataclasses.Field[Any]") -> str:
 
 def parse(text: bytes) -> Any:
     """Parses JSON. A number that neither `int` nor `float` can hold becomes a `Decimal`."""
-    return _DECODER.decode(text.decode())
+    try:
+        return _DECODER.decode(text.decode())
+    except ValueError:
+        # An integer may have been too long. Calling a function for each one is slow.
+        return _LONG_INT_DECODER.decode(text.decode())
 
 
 def _parse_int(literal: str) -> int | decimal.Decimal:
@@ -95,4 +99,5 @@ def _parse_float(literal: str) -> Any:
     return exact
 
 
-_DECODER = json.JSONDecoder(parse_int=_parse_int, parse_float=_parse_float)
+_DECODER = json.JSONDecoder(parse_float=_parse_float)
+_LONG_INT_DECODER = json.JSONDecoder(parse_int=_parse_int, parse_float=_parse_float)

@@ -15,7 +15,7 @@ from support import BotTest, first
 import interbot
 from interbot._codec import decode
 from interbot._json import encode, parse
-from interbot.types import ChatFact
+from interbot.types import ChatFact, Entry, EntryPage, NamedBot
 
 
 @dataclasses.dataclass
@@ -31,6 +31,16 @@ class Encoding(unittest.TestCase):
     def test_omitted_flag_is_false(self) -> None:
         fact = decode(ChatFact | None, {"key": "tea", "text": "hot", "by": "ann"})
         self.assertEqual(fact, ChatFact(key="tea", text="hot", by="ann", locked=False))
+
+    def test_decoded_page_equals_a_constructed_one_and_is_frozen(self) -> None:
+        author = {"id": "bot1", "name": "ann", "added_later": 1}
+        item = {"key": "tea", "value": {"id": [1]}, "author": author, "written_at": 5}
+        page = decode(EntryPage, {"items": [item]})
+        ann = NamedBot(id="bot1", name="ann")
+        entry = Entry(key="tea", value={"id": [1]}, author=ann, written_at=5)
+        self.assertEqual(page, EntryPage(items=[entry]))
+        with self.assertRaises(dataclasses.FrozenInstanceError):
+            page.next = "tea"
 
     def test_value_that_json_would_change_is_refused(self) -> None:
         cycle: list[Any] = []
