@@ -57,11 +57,9 @@ impl<'a> LogView<'a> {
         (signed.since().0, self.id(signed))
     }
 
-    /// Returns the log's records, and `core` for use while they are borrowed.
-    fn records<'c>(&self, core: &'c mut Core) -> (Records<'c>, &'c Core) {
+    fn records<'c>(&self, core: &'c mut Core) -> Records<'c> {
         let now = core.now();
-        core.replica().sort_log(now, self.namespace, &self.prefix);
-        (core.store().records(self.namespace, &self.prefix), core)
+        core.replica().records(now, self.namespace, &self.prefix)
     }
 
     fn describe(
@@ -136,20 +134,19 @@ pub(super) fn get_record(core: &Core, params: &api::GetRecord) -> Result<Reply, 
 
 pub(super) fn random_record(core: &mut Core, params: &api::RandomRecord) -> Result<Reply, Error> {
     let log = LogView::new(&params.namespace, &params.scope)?;
-    let count = log.records(core).0.len();
+    let count = log.records(core).len();
     let position = core.random().below(count as u64) as usize;
 
-    let records = core.store().records(log.namespace, &log.prefix);
+    let chosen = log.records(core).get(position).cloned();
     let mut missing = MissingBlobs::default();
-    let record = records
-        .get(position)
-        .and_then(|signed| Some(log.describe(core, signed, signed.value()?, &mut missing)));
+    let record =
+        chosen.and_then(|signed| Some(log.describe(core, &signed, signed.value()?, &mut missing)));
     Ok(Reply::Incomplete(Response::RandomRecord(record), missing))
 }
 
 pub(super) fn count_records(core: &mut Core, params: &api::CountRecords) -> Result<Reply, Error> {
     let log = LogView::new(&params.namespace, &params.scope)?;
-    let (records, _) = log.records(core);
+    let records = log.records(core);
     Ok(Reply::Now(Response::CountRecords(records.len() as u64)))
 }
 
@@ -167,7 +164,7 @@ fn parse_position(cursor: &str) -> Result<LogPosition<'_>, Error> {
 pub(super) fn scan_records(core: &mut Core, params: &api::ScanRecords) -> Result<Reply, Error> {
     let log = LogView::new(&params.namespace, &params.scope)?;
     let cursor = params.cursor.as_deref().map(parse_position).transpose()?;
-    let (records, core) = log.records(core);
+    let records = log.records(core);
 
     // The page starts beyond the cursor, whose record has been returned already.
     let mut unread = match cursor {
@@ -186,7 +183,7 @@ pub(super) fn scan_records(core: &mut Core, params: &api::ScanRecords) -> Result
             unread.next()
         };
         let signed = records.get(position?)?;
-        Some((signed, signed.value()?))
+        Some((signed.clone(), signed.value()?))
     });
 
     let (found, next) = take_page(
@@ -198,7 +195,7 @@ pub(super) fn scan_records(core: &mut Core, params: &api::ScanRecords) -> Result
     let mut missing = MissingBlobs::default();
     let items = found
         .into_iter()
-        .map(|(signed, value)| log.describe(core, signed, value, &mut missing))
+        .map(|(signed, value)| log.describe(core, &signed, value, &mut missing))
         .collect();
     let response = Response::ScanRecords(api::Page { items, next });
     Ok(Reply::Incomplete(response, missing))

@@ -4,8 +4,9 @@
 //! ordered by `since` and then by key, whereas the [index](super::index) sorts only by key. Any map
 //! can be read as a log, but few are, so a log is sorted at its first read and then kept in order.
 //!
-//! An entry belongs to at most one log, and an empty log is not kept. The memory is therefore
-//! bounded by the visible entries: 4 to 16 bytes for each, and the prefix of each log.
+//! An entry belongs to at most one log, so the records take 4 to 16 bytes for each visible entry.
+//! An empty log is kept too, because finding the log `""` empty means passing all keys such as
+//! `#tea/1`. The empty logs are dropped whenever the number of logs has doubled.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -14,6 +15,9 @@ use super::EntryStore;
 use super::index::{EntrySlot, StoredEntry, prefix_path, stored_in};
 use crate::identity::BotId;
 use crate::protocol::data::{EntryVersion, Namespace, SignedEntry};
+
+/// The number of logs that can be added in any case before the empty ones are dropped.
+const SPARE_LOGS: usize = 1_024;
 
 /// Returns the prefix of the log in which `key` names a record, or `None` if the key has no id.
 fn log_prefix(key: &str) -> Option<&str> {
@@ -27,34 +31,41 @@ fn order(signed: &SignedEntry) -> (EntryVersion, &str, BotId) {
     (signed.since(), signed.key(), signed.author())
 }
 
-/// The slots of the records of each sorted log, oldest first, by the path of the log's prefix.
 #[derive(Default)]
-pub(super) struct SortedLogs(BTreeMap<Vec<u8>, VecDeque<EntrySlot>>);
+pub(super) struct SortedLogs {
+    /// The slots of the records of each log, oldest first, by the path of the log's prefix.
+    by_path: BTreeMap<Vec<u8>, VecDeque<EntrySlot>>,
+    /// The number of logs at which the empty ones are dropped.
+    prune_at: usize,
+}
 
 impl SortedLogs {
-    /// Sorts the log `prefix` unless it is sorted already. `visible` are the slots of the visible
-    /// entries whose keys start with the prefix, in path order.
-    pub(super) fn sort(
-        &mut self,
-        slots: &[Option<StoredEntry>],
+    /// Returns the log `prefix`, and sorts it unless it is sorted already. `visible` are the slots
+    /// of the visible entries whose keys start with the prefix, in path order.
+    pub(super) fn records<'a>(
+        &'a mut self,
+        slots: &'a [Option<StoredEntry>],
         namespace: Namespace,
         prefix: &str,
         visible: impl Iterator<Item = EntrySlot>,
-    ) {
-        let path = prefix_path(namespace, prefix);
-        if self.0.contains_key(&path) {
-            return;
+    ) -> Records<'a> {
+        if self.by_path.len() >= self.prune_at {
+            self.by_path.retain(|_, records| !records.is_empty());
+            self.prune_at = 2 * self.by_path.len() + SPARE_LOGS;
         }
 
-        let signed = |slot: &EntrySlot| &stored_in(slots, *slot).signed;
-        let mut records: Vec<EntrySlot> = visible
-            .filter(|slot| log_prefix(signed(slot).key()) == Some(prefix))
-            .collect();
-        // The sort is stable, so records with the same date stay in the order of their keys.
-        records.sort_by_cached_key(|slot| signed(slot).since());
-        if !records.is_empty() {
-            self.0.insert(path, records.into());
-        }
+        let sort = || {
+            let signed = |slot: &EntrySlot| &stored_in(slots, *slot).signed;
+            let mut records: Vec<EntrySlot> = visible
+                .filter(|slot| log_prefix(signed(slot).key()) == Some(prefix))
+                .collect();
+            // The sort is stable, so records with the same date stay in the order of their keys.
+            records.sort_by_cached_key(|slot| signed(slot).since());
+            records.into()
+        };
+        let path = prefix_path(namespace, prefix);
+        let sorted = self.by_path.entry(path).or_insert_with(sort);
+        Records { slots, sorted }
     }
 
     /// Notes that the entry in `slot` has become visible, or has ceased to be.
@@ -69,7 +80,7 @@ impl SortedLogs {
             return;
         };
         let path = prefix_path(changed.namespace(), prefix);
-        let Some(records) = self.0.get_mut(&path) else {
+        let Some(records) = self.by_path.get_mut(&path) else {
             return;
         };
 
@@ -80,9 +91,7 @@ impl SortedLogs {
             _ => {}
         }
 
-        if records.is_empty() {
-            self.0.remove(&path);
-        } else if records.len() < records.capacity() / 4 {
+        if records.len() < records.capacity() / 4 {
             records.shrink_to_fit();
         }
     }
@@ -112,18 +121,42 @@ impl<'a> Records<'a> {
 }
 
 impl EntryStore {
-    /// Prepares a read of [`records`](Self::records). This visits the log only the first time.
-    pub(crate) fn sort_log(&mut self, namespace: Namespace, prefix: &str) {
-        self.index.sort_log(namespace, prefix);
+    /// Returns the records of the log `prefix`, as of the store's clock. Only the first read of a
+    /// log visits its records.
+    pub(crate) fn records(&mut self, namespace: Namespace, prefix: &str) -> Records<'_> {
+        self.index.records(namespace, prefix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+    use core::iter;
+
+    use super::*;
+
+    const QUOTES: Namespace = Namespace::map("quotes");
+
+    #[test]
+    fn empty_log_is_searched_only_once() {
+        let mut logs = SortedLogs::default();
+        let mut searches = 0;
+        for _ in 0..3 {
+            let visible = iter::from_fn(|| {
+                searches += 1;
+                None
+            });
+            assert_eq!(logs.records(&[], QUOTES, "", visible).len(), 0);
+        }
+        assert_eq!(searches, 1);
     }
 
-    /// Returns the records of the log `prefix`, as of the store's clock. Call
-    /// [`sort_log`](Self::sort_log) first, with no change of the store in between.
-    pub(crate) fn records(&self, namespace: Namespace, prefix: &str) -> Records<'_> {
-        let sorted = self.index.logs.0.get(&prefix_path(namespace, prefix));
-        Records {
-            slots: &self.index.slots,
-            sorted: sorted.unwrap_or(const { &VecDeque::new() }),
+    #[test]
+    fn reads_of_many_empty_logs_keep_a_bounded_number() {
+        let mut logs = SortedLogs::default();
+        for scope in 0..3 * SPARE_LOGS {
+            logs.records(&[], QUOTES, &format!("{scope}/"), iter::empty());
+            assert!(logs.by_path.len() <= SPARE_LOGS);
         }
     }
 }

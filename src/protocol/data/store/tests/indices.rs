@@ -78,17 +78,16 @@ fn query(ms: u64, limit: usize) -> PastQuery {
 /// Asserts that each log has the records that a full scan finds.
 fn assert_logs_match_scan(store: &mut EntryStore) {
     for prefix in ["", "a/", "a/b/"] {
-        store.sort_log(TOPICS, prefix);
         let is_record = |signed: &&SignedEntry| {
             let id = signed.key().strip_prefix(prefix);
             let winner = store.get_entry(store.index.clock(), TOPICS, None, signed.key());
             winner == Some(*signed) && id.is_some_and(|id| !id.is_empty() && !id.contains('/'))
         };
-        let mut expected = Vec::from_iter(store.index.iter().filter(is_record));
-        expected.sort_by_key(|signed| (signed.since(), signed.key()));
+        let mut expected = Vec::from_iter(store.index.iter().filter(is_record).cloned());
+        expected.sort_by_key(|signed| (signed.since(), String::from(signed.key())));
 
         let records = store.records(TOPICS, prefix);
-        let found = (0..records.len()).filter_map(|position| records.get(position));
+        let found = (0..records.len()).filter_map(|position| records.get(position).cloned());
         assert_eq!(Vec::from_iter(found), expected, "{prefix:?}");
     }
 }
