@@ -4,12 +4,12 @@
 //! entry's own dates, its author cannot choose those times.
 //!
 //! The history is not sorted by key, so any of its pages can have entries for any page of the
-//! result. [`PastScan`] lets a scan load each of them only once.
+//! result. A request therefore has to load them all. [`PastScans`] keeps the entries for the keys
+//! that follow, as many as fit in memory, so that the next requests load none.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::Bound;
 use core::time::Duration;
 
 use super::counter::{clamp, total_of};
@@ -19,12 +19,14 @@ use super::persist::Row;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry, TreeKeyHasher};
 use crate::time::UnixMillis;
 
-/// The memory in bytes at which a [`PastScan`] takes no more pages, which is enough for about
-/// 170,000 short entries. The remaining pages are loaded again for each page of the result.
-const MAX_SCAN_BYTES: usize = 64 << 20;
-/// An estimate of the memory that a [`PastScan`] needs for an entry or a page, apart from the
-/// entry's encoding and key.
-const ITEM_OVERHEAD: usize = 200;
+/// The memory in bytes for the entries of all scans, which share it equally. It is enough for about
+/// 170,000 short entries.
+const MAX_KEPT_BYTES: usize = 64 << 20;
+/// Maximum number of scans whose entries are kept. Another replaces the least recently used.
+const MAX_SCANS: usize = 16;
+/// An estimate of the memory that a [`PastScan`] needs for an entry, apart from its encoding and
+/// its key.
+const ENTRY_OVERHEAD: usize = 200;
 /// The running time without a request after which a scan counts as abandoned.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -41,12 +43,13 @@ pub(crate) struct PastQuery {
 }
 
 impl PastQuery {
-    /// Returns `true` if `retired` belongs to any page of the scan.
+    /// Returns `true` if `retired` belongs to this page or a later one.
     fn selects(&self, retired: &RetiredEntry) -> bool {
         let received_at = retired.retired_at.0.saturating_sub(retired.lifetime_ms);
         (received_at..retired.retired_at.0).contains(&self.at.0)
             && retired.signed.namespace() == self.namespace
             && retired.signed.key().starts_with(&self.prefix)
+            && self.after.as_deref() < Some(retired.signed.key())
     }
 }
 
@@ -95,18 +98,15 @@ impl PastRead {
     }
 
     pub(super) fn add_retired(&mut self, retired: &RetiredEntry) {
-        let key = retired.signed.key();
-        let is_unread = self.query.after.as_deref().is_none_or(|after| after < key);
-        if is_unread
-            && self.query.selects(retired)
-            && let Some(found) = self.entries_of(key)
+        if self.query.selects(retired)
+            && let Some(found) = self.entries_of(retired.signed.key())
         {
             found.push(retired.signed.clone());
         }
     }
 
     /// Returns `true` if the page is full, and ends before `key`.
-    pub(super) fn ends_before(&self, key: &str) -> bool {
+    fn ends_before(&self, key: &str) -> bool {
         let last = self.found.last_key_value();
         self.has_more() && last.is_some_and(|(last, _)| last.as_str() < key)
     }
@@ -148,73 +148,156 @@ impl PastRead {
     }
 }
 
-/// The entries that the latest scan of the past has selected from the pages of the history.
+/// The entries that one scan has selected from the pages of the history, for a range of keys.
 ///
 /// Pages never change, so these entries can replace loading them. The reader has to check that the
 /// history still has an entry, as it would after a load.
-pub(super) struct PastScan {
+struct PastScan {
+    /// The request that has started the scan. The range starts after its cursor.
     query: PastQuery,
+    /// The first key beyond the range, or `None` if all keys have fit so far.
+    end: Option<String>,
     /// The running time of the scan's latest request.
     used_at: Duration,
     pages: BTreeMap<Row, ShelfId>,
-    /// The entries with the rows of their pages, by key and a serial number.
-    entries: BTreeMap<(String, usize), (Row, RetiredEntry)>,
+    /// The entries, by key, row of their page, and position in that page.
+    entries: BTreeMap<(String, Row, usize), RetiredEntry>,
     bytes: usize,
 }
 
+fn kept_size(retired: &RetiredEntry) -> usize {
+    ENTRY_OVERHEAD + retired.signed.key().len() + retired.signed.bytes().len()
+}
+
 impl PastScan {
-    /// Continues the `previous` scan if `query` asks for another of its pages, or else starts one.
-    pub(super) fn resume(previous: Option<Self>, query: &PastQuery, used_at: Duration) -> Self {
-        let is_same = |scan: &Self| {
-            let old = &scan.query;
-            old.namespace == query.namespace && old.prefix == query.prefix && old.at == query.at
-        };
-        match previous.filter(is_same) {
-            Some(scan) => Self { used_at, ..scan },
-            None => Self {
-                query: query.clone(),
-                used_at,
-                pages: BTreeMap::new(),
-                entries: BTreeMap::new(),
-                bytes: 0,
-            },
-        }
+    /// Returns `true` if `query` asks for a page of this scan that does not precede its range.
+    fn is_continued_by(&self, query: &PastQuery) -> bool {
+        let first = &self.query;
+        first.namespace == query.namespace
+            && first.prefix == query.prefix
+            && first.at == query.at
+            && first.after <= query.after
     }
 
-    pub(super) fn is_abandoned(&self, running_time: Duration) -> bool {
-        running_time.saturating_sub(self.used_at) >= SCAN_TIMEOUT
-    }
-
-    pub(super) fn has_page(&self, row: Row) -> bool {
-        self.pages.contains_key(&row)
-    }
-
-    /// Keeps the selected entries of a loaded page, unless the limit has been reached.
-    pub(super) fn keep_page(&mut self, id: ShelfId, row: Row, page: &[RetiredEntry]) {
-        if self.bytes >= MAX_SCAN_BYTES {
-            return;
-        }
+    fn keep_page(&mut self, id: ShelfId, row: Row, page: &[RetiredEntry]) {
         self.pages.insert(row, id);
-        self.bytes += ITEM_OVERHEAD;
-
-        for retired in page.iter().filter(|retired| self.query.selects(retired)) {
+        for (position, retired) in page.iter().enumerate() {
             let key = retired.signed.key();
-            self.bytes += ITEM_OVERHEAD + key.len() + retired.signed.bytes().len();
-            let position = (key.into(), self.entries.len());
-            self.entries.insert(position, (row, retired.clone()));
+            let is_beyond = self.end.as_deref().is_some_and(|end| end <= key);
+            if !is_beyond && self.query.selects(retired) {
+                self.bytes += kept_size(retired);
+                self.entries
+                    .insert((key.into(), row, position), retired.clone());
+            }
         }
     }
 
-    /// Iterates in key order over the entries after the key `after`, each with its page.
-    pub(super) fn entries_after(
+    /// Shortens the range until the entries take at most `max_bytes`.
+    fn shrink_to(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes
+            && let Some(((key, ..), retired)) = self.entries.pop_last()
+        {
+            self.bytes -= kept_size(&retired);
+            self.end = Some(key);
+        }
+    }
+
+    /// Adds the kept entries that are still available to `read`. Returns `false` if its page
+    /// reaches beyond the range.
+    fn supply(
         &self,
-        after: Option<&str>,
-    ) -> impl Iterator<Item = (ShelfId, Row, &RetiredEntry)> + use<'_> {
-        let start = Bound::Excluded((after.unwrap_or_default().into(), usize::MAX));
-        let entries = self
-            .entries
-            .range::<(String, usize), _>((start, Bound::Unbounded));
-        entries.map(|(_, (row, retired))| (self.pages[row], *row, retired))
+        read: &mut PastRead,
+        is_available: impl Fn(ShelfId, Row, &RetiredEntry) -> bool,
+    ) -> bool {
+        let after = read.query.after.clone().unwrap_or_default();
+        for ((key, row, _), retired) in self.entries.range((after, Row::MAX, 0)..) {
+            if read.ends_before(key) {
+                break;
+            }
+            if is_available(self.pages[row], *row, retired) {
+                read.add_retired(retired);
+            }
+        }
+        self.end.as_deref().is_none_or(|end| read.ends_before(end))
+    }
+}
+
+/// The scans that are in progress, least recently used first. Requests run one at a time, so the
+/// last scan is the *current* one, that of the running request.
+#[derive(Default)]
+pub(super) struct PastScans(Vec<PastScan>);
+
+impl PastScans {
+    /// Adds to `read` what earlier requests have loaded, and makes its scan the current one. Starts
+    /// a scan if none has the whole page.
+    pub(super) fn resume(
+        &mut self,
+        read: &mut PastRead,
+        running_time: Duration,
+        is_available: impl Fn(ShelfId, Row, &RetiredEntry) -> bool,
+    ) {
+        // Two readers of the same time can be in different ranges.
+        let nearest = (0..self.0.len())
+            .filter(|position| self.0[*position].is_continued_by(&read.query))
+            .max_by_key(|position| &self.0[*position].query.after);
+        if let Some(position) = nearest {
+            let mut scan = self.0.remove(position);
+            // If the range is used up, `read` gets these entries again from the loaded pages. That
+            // does no harm, because it merges them as the tree would.
+            if scan.supply(read, is_available) {
+                scan.used_at = running_time;
+                self.0.push(scan);
+                return;
+            }
+        }
+
+        if self.0.len() == MAX_SCANS {
+            self.0.remove(0);
+        }
+        self.0.push(PastScan {
+            query: read.query.clone(),
+            end: None,
+            used_at: running_time,
+            pages: BTreeMap::new(),
+            entries: BTreeMap::new(),
+            bytes: 0,
+        });
+    }
+
+    /// Returns `true` if the current scan need not load the page with this `row`.
+    pub(super) fn has_page(&self, row: Row) -> bool {
+        let current = self.0.last();
+        current.is_some_and(|scan| scan.pages.contains_key(&row))
+    }
+
+    /// Keeps what the current scan selects from a loaded page.
+    pub(super) fn keep_page(&mut self, id: ShelfId, row: Row, page: &[RetiredEntry]) {
+        let Some(current) = self.0.last_mut() else {
+            return;
+        };
+        current.keep_page(id, row, page);
+        self.shrink_to(MAX_KEPT_BYTES);
+    }
+
+    pub(super) fn shrink_to(&mut self, max_bytes: usize) {
+        let scans = self.0.len();
+        for scan in &mut self.0 {
+            scan.shrink_to(max_bytes / scans);
+        }
+    }
+
+    pub(super) fn end_current(&mut self) {
+        self.0.pop();
+    }
+
+    pub(super) fn drop_abandoned(&mut self, running_time: Duration) {
+        self.0
+            .retain(|scan| running_time.saturating_sub(scan.used_at) < SCAN_TIMEOUT);
+    }
+
+    #[cfg(test)]
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.0.iter().map(|scan| scan.bytes).sum()
     }
 }
 

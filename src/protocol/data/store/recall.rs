@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::history::{self, RetiredEntry, ShelfId, excess_version, short_key_hash};
 use super::index::key_path;
-use super::past::{PastQuery, PastRead, PastScan};
+use super::past::{PastQuery, PastRead, PastScans};
 use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
 use super::{Admission, ChangeCause, EntryStore, StoreAction, StoreEvent};
 use crate::identity::BotId;
@@ -88,8 +88,8 @@ pub(super) struct Recall {
     pub(super) checked_policy: Option<PolicyDigest>,
     /// `true` if the history holds an entry that a later start may be able to reinstate.
     has_future_entry: bool,
-    /// The latest scan of the past, until its last page has been read or it is abandoned.
-    pub(super) past_scan: Option<PastScan>,
+    /// Each is kept until its last page has been read or it is abandoned.
+    pub(super) past_scans: PastScans,
 }
 
 impl EntryStore {
@@ -262,7 +262,6 @@ impl EntryStore {
         // The tails are in memory, and are scanned at once. A page has to be loaded, unless its
         // summary shows that it lacks the key, or that all its entries had left the tree by the
         // time that is being read. A scan of the past also skips the pages that it has kept.
-        let past_scan = self.recall.past_scan.as_ref().filter(|_| only_at.is_some());
         let mut pages = Vec::new();
         for (&id, shelf) in &self.history.shelves {
             if only_author.is_some_and(|author| author != id.author) {
@@ -275,7 +274,7 @@ impl EntryStore {
                 let may_have_key =
                     only_key.is_none_or(|key| summary.keys.binary_search(&key).is_ok());
                 let may_cover_time = only_at.is_none_or(|at| at < summary.retired_at);
-                let is_kept = past_scan.is_some_and(|scan| scan.has_page(row));
+                let is_kept = only_at.is_some() && self.recall.past_scans.has_page(row);
                 if may_have_key && may_cover_time && !is_kept {
                     pages.push((id, row));
                 }
@@ -286,20 +285,13 @@ impl EntryStore {
 
     /// Passes to `read` what the earlier requests of its scan have loaded.
     fn resume_past_scan(&mut self, read: &mut PastRead) {
-        let previous = self.recall.past_scan.take();
-        let scan = PastScan::resume(previous, &read.query, self.notes.running_time());
-        for (id, row, retired) in scan.entries_after(read.query.after.as_deref()) {
-            if read.ends_before(retired.signed.key()) {
-                break;
-            }
-            if self.history.has_page(id, row)
+        let mut scans = core::mem::take(&mut self.recall.past_scans);
+        scans.resume(read, self.notes.running_time(), |id, row, retired| {
+            self.history.has_page(id, row)
                 && self.is_retained(id, retired)
                 && self.has_blob_of(&retired.signed)
-            {
-                read.add_retired(retired);
-            }
-        }
-        self.recall.past_scan = Some(scan);
+        });
+        self.recall.past_scans = scans;
     }
 
     /// Passes the entries of a loaded page to `task`. `value` is its storage item, if that exists.
@@ -316,8 +308,8 @@ impl EntryStore {
             return self.notify(StoreEvent::HistoryDamaged);
         };
 
-        if let (RecallTask::ReadPast { .. }, Some(scan)) = (&task, &mut self.recall.past_scan) {
-            scan.keep_page(id, row, &page);
+        if matches!(task, RecallTask::ReadPast { .. }) {
+            self.recall.past_scans.keep_page(id, row, &page);
         }
         for retired in page.iter().filter(|retired| self.is_retained(id, retired)) {
             self.scan_entry(task, retired);
@@ -394,7 +386,7 @@ impl EntryStore {
             }
             RecallTask::ReadPast { ticket, read } => {
                 if !read.has_more() {
-                    self.recall.past_scan = None;
+                    self.recall.past_scans.end_current();
                 }
                 let keys = read.finish(&self.index.hasher);
                 self.notify(StoreEvent::Past { ticket, keys });

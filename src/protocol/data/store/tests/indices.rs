@@ -9,7 +9,7 @@ use super::history::{past, read_past};
 use super::model::{any_entry, any_floor_entry};
 use super::*;
 use crate::protocol::data::store::history::{RetiredEntry, ShelfId};
-use crate::protocol::data::store::past::PastScan;
+use crate::protocol::data::store::past::{PastRead, PastScans};
 
 /// The first three are also keys of [`any_entry`] and [`write_keys`].
 const KEYS: [&str; 7] = ["key 1", "key 2", "10", "a/1", "a/2", "a/", "a/b/1"];
@@ -113,12 +113,13 @@ proptest! {
             let values = keys.iter().filter_map(|key| store.get(now, TOPICS, None, key));
             prop_assert_eq!(store.count(TOPICS, ""), values.count());
 
-            // The first read mostly continues the scan of the previous step, and the second loads
-            // every page again.
+            // The first read mostly continues the scan of the previous step, whose range may end
+            // within the page. The second loads every page again.
+            store.recall.past_scans.shrink_to(usize::from(choice) * 5_000);
             let query = query(if choice == 0 { 20 } else { 10 }, 50);
             store.read_past(7, query.clone());
             let resumed = disk.run(&mut store);
-            store.recall.past_scan = None;
+            store.recall.past_scans = PastScans::default();
             store.read_past(7, query);
             prop_assert_eq!(resumed, disk.run(&mut store));
         }
@@ -131,29 +132,83 @@ fn scan_of_the_past_loads_each_page_once_and_keeps_none_afterwards() {
     let past = read_past(&mut disk, &mut store, TOPICS, after(10), 7);
     assert_eq!(past.iter().flat_map(|key| &key.entries).count(), 400);
     assert_eq!(disk.loads, disk.pages().len());
-    assert!(store.recall.past_scan.is_none());
+    assert_eq!(store.recall.past_scans.kept_bytes(), 0);
 
     store.read_past(7, query(10, 7));
     disk.run(&mut store);
     for (seconds, is_kept) in [(59, true), (1, false)] {
         store.add_running_time(Duration::from_secs(seconds));
         store.handle_timeout(after(20));
-        assert_eq!(store.recall.past_scan.is_some(), is_kept);
+        assert_eq!(store.recall.past_scans.kept_bytes() > 0, is_kept);
     }
 }
 
+/// Reads the page of the time `after(ms)` that follows `keys`, and appends its seven keys to them.
+fn read_on(store: &mut EntryStore, disk: &mut Disk, ms: u64, keys: &mut Vec<PastKey>) {
+    let after = keys.last().map(|past| past.key.clone());
+    store.read_past(
+        7,
+        PastQuery {
+            after,
+            ..query(ms, 7)
+        },
+    );
+    let Some(StoreEvent::Past { keys: page, .. }) = disk.run(store).pop() else {
+        panic!("expected a page");
+    };
+    keys.extend(page.into_iter().take(7));
+}
+
 #[test]
-fn scan_of_the_past_keeps_at_most_64_mib() {
+fn overlapping_scans_of_the_past_each_load_a_page_once() {
+    let (mut store, mut disk) = overwritten();
+    let (mut first, mut second) = (Vec::new(), Vec::new());
+    while second.len() < 400 {
+        read_on(&mut store, &mut disk, 10, &mut first);
+        read_on(&mut store, &mut disk, 11, &mut second);
+    }
+    assert_eq!(disk.loads, 2 * disk.pages().len());
+    assert_eq!(
+        first,
+        read_past(&mut disk, &mut store, TOPICS, after(10), 400)
+    );
+    assert_eq!(first, second);
+}
+
+#[test]
+fn scan_of_the_past_loads_the_pages_once_for_each_range_that_fits_in_memory() {
+    let (mut store, mut disk) = overwritten();
+    let mut keys = Vec::new();
+    read_on(&mut store, &mut disk, 10, &mut keys);
+    let memory = store.recall.past_scans.kept_bytes() * 2 / 5;
+    while keys.len() < 400 {
+        store.recall.past_scans.shrink_to(memory);
+        read_on(&mut store, &mut disk, 10, &mut keys);
+    }
+    assert_eq!(disk.loads, 3 * disk.pages().len());
+    assert_eq!(
+        keys,
+        read_past(&mut disk, &mut store, TOPICS, after(10), 400)
+    );
+}
+
+#[test]
+fn scans_of_the_past_together_keep_at_most_64_mib() {
     let retired = RetiredEntry {
-        retired_at: after(20),
-        lifetime_ms: 20,
+        retired_at: after(50),
+        lifetime_ms: 50,
         signed: signed_at(4, T0, TOPICS, "a", &kilobyte(1)),
     };
     let author = id(4);
     let page = alloc::vec![retired; 32];
-    let mut scan = PastScan::resume(None, &query(10, 1), Duration::ZERO);
-    for row in 0..2_048 {
-        scan.keep_page(ShelfId { author, level: 0 }, row, &page);
+    let mut scans = PastScans::default();
+    for ms in 0..20 {
+        let mut read = PastRead::new(query(ms, 1));
+        scans.resume(&mut read, Duration::ZERO, |_, _, _| true);
+        for row in 0..256 {
+            scans.keep_page(ShelfId { author, level: 0 }, row, &page);
+            assert!(scans.kept_bytes() <= 64 << 20);
+        }
     }
-    assert!(scan.has_page(1_024) && !scan.has_page(2_047));
+    assert!(scans.kept_bytes() > 63 << 20);
 }
