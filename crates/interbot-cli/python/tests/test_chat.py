@@ -186,6 +186,13 @@ class TwoBots(BotTest):
         self.assertEqual((await chat.forget("crate")).text, "a box")
         self.assertIsNone(await chat.fact("crate"))
 
+    async def test_search_has_a_greatest_limit(self) -> None:
+        await self.chats[0].learn("crate", "a box")
+        search = self.bots[0].api.chat_search_facts
+        self.assertEqual([fact.key for fact in await search(query="", limit=1000)], ["crate"])
+        with self.assertRaisesRegex(interbot.InvalidArgumentError, "at most 1000"):
+            await search(query="", limit=1001)
+
     async def test_failed_handler_passes_the_message_on_and_bots_are_not_answered(self) -> None:
         outcomes = iter([KeyError(), 7])
 

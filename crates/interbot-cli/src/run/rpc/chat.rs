@@ -27,6 +27,8 @@ const MAX_SESSIONS: usize = 64;
 /// Maximum number of claims that one connection holds.
 const MAX_CLAIMS: usize = 1_024;
 const DEFAULT_SEARCH_LIMIT: u16 = 20;
+/// Maximum number of results of a search, which stay in memory until the client reads them.
+const MAX_SEARCH_LIMIT: u16 = 1_000;
 
 /// Adds all `chat.*` methods.
 pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
@@ -246,6 +248,11 @@ fn register_facts(methods: &mut Methods) {
         |session, params: ChatSearchFacts| async move {
             let facts = facts_of(&session, params.channel);
             let limit = params.limit.unwrap_or(DEFAULT_SEARCH_LIMIT);
+            if limit > MAX_SEARCH_LIMIT {
+                return Err(invalid(format!(
+                    "the limit must be at most {MAX_SEARCH_LIMIT}"
+                )));
+            }
             facts.search(&params.query, limit.into()).await
         },
     );
@@ -750,7 +757,7 @@ parameters! {
     ChatSearchFacts in channel {
         /// The text. If it is empty, all factoids match.
         query: String,
-        /// The maximum number of results. Defaults to 20.
+        /// The maximum number of results, at most 1,000. Defaults to 20.
         limit: Option<u16>,
     }
 
