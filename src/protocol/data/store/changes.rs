@@ -1,18 +1,20 @@
 //! Change events. The store notes a key's value before an operation first modifies its entries, and
 //! reports the keys whose values differ once the operation is complete.
 
+use alloc::boxed::Box;
+use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
 use super::index::key_path;
-use super::{ChangeCause, CounterChange, EntryStore, ResolvedValue, StoreEvent, ValueChange};
+use super::{ChangeCause, CounterChange, EntryStore, StoreEvent, ValueChange};
 use crate::identity::BotId;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
 
 /// The result of reading a key.
-#[derive(PartialEq, Eq)]
 enum Snapshot {
-    Value(Option<ResolvedValue>),
+    /// The entry that supplies the value, or `None` if there is no value.
+    Value(Option<SignedEntry>),
     /// The total of a counter, or `None` if it has no shard that counts.
     Total(Option<i64>),
 }
@@ -42,54 +44,90 @@ impl EntryStore {
     /// Notes the current value of the key of `signed`. Call this before the entry is added, removed
     /// or expired.
     pub(super) fn begin_change(&mut self, signed: &SignedEntry) {
-        let path = value_path(signed);
-        if signed.namespace() != Namespace::GC && !self.pending_changes.contains_key(&path) {
-            let pending = PendingChange {
-                entry: signed.clone(),
-                before: self.snapshot(signed),
-            };
-            self.pending_changes.insert(path, pending);
+        let namespace = signed.namespace();
+        if namespace == Namespace::GC {
+            return;
         }
+        let Entry::Vacant(pending) = self.pending_changes.entry(value_path(signed)) else {
+            return;
+        };
+
+        let before = if namespace.kind() == MergeKind::Counter {
+            Snapshot::Total(self.index.counter_total(namespace, signed.key()))
+        } else {
+            Snapshot::Value(self.index.visible_under(pending.key()).next().cloned())
+        };
+        let entry = signed.clone();
+        pending.insert(PendingChange { entry, before });
     }
 
     /// Emits an event for each key whose value has changed since
     /// [`begin_change`](Self::begin_change).
     pub(super) fn report_changes(&mut self, cause: ChangeCause) {
         while let Some((path, PendingChange { entry, before })) = self.pending_changes.pop_first() {
-            let namespace = entry.namespace();
-            let key = entry.key().into();
-            let event = match self.snapshot(&entry) {
-                // The entries changed without effect, as after a renewal or a write that lost.
-                after if after == before => continue,
-                Snapshot::Total(total) => {
-                    // A total has no single author. Name that of the first entry that changed.
-                    let author = entry.author();
-                    StoreEvent::CounterChanged(CounterChange {
-                        namespace,
-                        key,
-                        total: total.unwrap_or(0),
-                        is_deleted: total.is_none(),
-                        author,
-                        cause,
-                    })
-                }
-                Snapshot::Value(resolved) => {
-                    // The event names the write that now decides the key. If the key has no entry
-                    // left, it names the one that was removed.
-                    let write = self.latest_write(&path).unwrap_or(&entry);
-                    StoreEvent::Changed(ValueChange {
-                        namespace,
-                        key,
-                        value: resolved.map(|resolved| resolved.value),
-                        author: write.author(),
-                        written_at: write.since().time(),
-                        expires_at: write.expiry(),
-                        cause,
-                    })
-                }
+            let event = match before {
+                Snapshot::Value(before) => self.value_change(&path, &entry, before.as_ref(), cause),
+                Snapshot::Total(before) => self.counter_change(&entry, before, cause),
             };
-            self.notify(event);
+            if let Some(event) = event {
+                self.notify(event);
+            }
         }
+    }
+
+    /// Returns the event for the value at `path`, or `None` if the entries have changed without
+    /// effect, as after a renewal or a write that lost.
+    fn value_change(
+        &self,
+        path: &[u8],
+        first_changed: &SignedEntry,
+        before: Option<&SignedEntry>,
+        cause: ChangeCause,
+    ) -> Option<StoreEvent> {
+        let latest = self.latest_write(path);
+        let after = latest.filter(|signed| !signed.is_deleted_at(self.index.clock()));
+        let value = after.and_then(SignedEntry::value);
+        let is_same_write = after.map(SignedEntry::lww_order) == before.map(SignedEntry::lww_order);
+        if is_same_write && value == before.and_then(SignedEntry::value) {
+            return None;
+        }
+
+        // The event names the write that now decides the key. If the key has no entry left, it
+        // names the one that was removed.
+        let write = latest.unwrap_or(first_changed);
+        Some(StoreEvent::Changed(Box::new(ValueChange {
+            namespace: write.namespace(),
+            key: write.key().into(),
+            value,
+            author: write.author(),
+            written_at: write.since().time(),
+            expires_at: write.expiry(),
+            cause,
+        })))
+    }
+
+    /// Returns the event for a counter, or `None` if its total is as before.
+    fn counter_change(
+        &self,
+        first_changed: &SignedEntry,
+        before: Option<i64>,
+        cause: ChangeCause,
+    ) -> Option<StoreEvent> {
+        let namespace = first_changed.namespace();
+        let key = first_changed.key();
+        let total = self.index.counter_total(namespace, key);
+        if total == before {
+            return None;
+        }
+        Some(StoreEvent::CounterChanged(Box::new(CounterChange {
+            namespace,
+            key: key.into(),
+            total: total.unwrap_or(0),
+            is_deleted: total.is_none(),
+            // A total has no single author.
+            author: first_changed.author(),
+            cause,
+        })))
     }
 
     /// Sets the time at which the store evaluates expiry, and reports the values that expire.
@@ -107,18 +145,5 @@ impl EntryStore {
             self.review_change(signed, false);
         }
         self.report_changes(ChangeCause::Expiry);
-    }
-
-    /// Reads the key of `signed` as the application would now.
-    fn snapshot(&self, signed: &SignedEntry) -> Snapshot {
-        let namespace = signed.namespace();
-        let key = signed.key();
-        if namespace.kind() == MergeKind::Counter {
-            let exists = self.has_counter(namespace, key);
-            return Snapshot::Total(exists.then(|| self.counter(namespace, key)));
-        }
-
-        let author = reader_author(signed);
-        Snapshot::Value(self.get(self.index.clock(), namespace, author.as_ref(), key))
     }
 }

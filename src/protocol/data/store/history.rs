@@ -75,6 +75,10 @@ impl Codec for RetiredEntry {
 }
 
 impl RetiredEntry {
+    fn encoded_len(&self) -> usize {
+        2 * size_of::<u64>() + self.signed.bytes().len()
+    }
+
     /// Returns the level of the entry's shelf, unless the entry is [`EXCLUDED`].
     pub(super) fn level(&self) -> u8 {
         LIFETIME_STEPS.partition_point(|step| *step <= self.lifetime_ms) as u8
@@ -319,31 +323,31 @@ impl EntryStore {
             return;
         }
 
-        // Take as many entries as fit in a page.
-        let mut body = Vec::new();
-        let mut page = Vec::new();
-        let mut packed_rows = Vec::new();
-        for TailEntry { row, retired, .. } in &shelf.tail {
-            let encoded = retired.encoded();
-            if body.len() + encoded.len() > MAX_PAGE_BYTES {
-                break;
-            }
-            body.extend(encoded);
-            page.push(retired.clone());
-            packed_rows.push(*row);
-        }
+        let page = pack(shelf.tail.iter().map(|entry| entry.retired.clone()));
+        let packed = shelf.tail.iter().take(page.len());
+        let packed_rows: Vec<Row> = packed.map(|entry| entry.row).collect();
 
-        // Write the page and its summary before deleting the entries' own items. A crash in between
-        // then leaves an entry in both places, rather than in neither. The summary keeps the blobs
-        // from being deleted, so the page itself names none.
-        let row = self.new_row();
-        self.persist(row_key(PAGE_PREFIX, row), &body, None);
-        let summary = PageSummary::of(&page);
-        self.persist_summary(id, row, &summary);
-        self.history.insert_page(id, row, summary);
+        // Write the page before deleting the entries' own items. A crash in between then leaves an
+        // entry in both places, rather than in neither.
+        self.persist_page(id, &page);
         for row in packed_rows {
             self.forget(id, row);
         }
+    }
+
+    /// Adds a [packed](pack) page to the shelf `id`.
+    pub(super) fn persist_page(&mut self, id: ShelfId, page: &[RetiredEntry]) {
+        let mut body = Vec::with_capacity(MAX_PAGE_BYTES);
+        for retired in page {
+            retired.encode(&mut body);
+        }
+
+        // The summary keeps the blobs from being deleted, so the page itself names none.
+        let row = self.new_row();
+        self.persist(row_key(PAGE_PREFIX, row), &body, None);
+        let summary = PageSummary::of(page);
+        self.persist_summary(id, row, &summary);
+        self.history.insert_page(id, row, summary);
 
         // A start reads all pages to look for entries that the policy admits again, unless a stored
         // digest shows that they were checked under the same policy. That digest is stored only if
@@ -462,6 +466,16 @@ pub(super) fn is_past_retention(
     now: UnixMillis,
 ) -> bool {
     expiry(retired_at, retention_ms).is_some_and(|at| at <= now)
+}
+
+/// Returns as many of the first `entries` as fit in a page.
+pub(super) fn pack(entries: impl Iterator<Item = RetiredEntry>) -> Vec<RetiredEntry> {
+    let mut bytes = 0;
+    let fits = |retired: &RetiredEntry| {
+        bytes += retired.encoded_len();
+        bytes <= MAX_PAGE_BYTES
+    };
+    entries.take_while(fits).collect()
 }
 
 /// Decodes the body of a page.

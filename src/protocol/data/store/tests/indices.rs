@@ -101,6 +101,7 @@ proptest! {
         for (step, choice) in steps {
             apply(&mut store, step);
             disk.run(&mut store);
+            assert_consistent(&store);
             assert_logs_match_scan(&mut store);
 
             let keys = ["key 0", "key 1"].into_iter();
