@@ -217,8 +217,8 @@ pub(super) fn top_counters(core: &Core, params: &api::TopCounters) -> Result<Rep
     let limit = page_limit(Some(params.limit))?;
 
     // The heap has the best counters so far, with the worst on top. Most others take only one
-    // comparison with that.
-    let mut best = BinaryHeap::with_capacity(limit);
+    // comparison with that. The keys arrive in order, so a later one loses a tie.
+    let mut best = BinaryHeap::<(i64, &str, i64)>::with_capacity(limit);
     for (key, total) in core.store().scan_counters(namespace, &params.prefix, None) {
         // The complement reverses the order like a negation, but cannot overflow.
         let rank = if params.lowest { total } else { !total };
@@ -226,7 +226,7 @@ pub(super) fn top_counters(core: &Core, params: &api::TopCounters) -> Result<Rep
         if best.len() < limit {
             best.push(candidate);
         } else if let Some(mut worst) = best.peek_mut()
-            && candidate < *worst
+            && rank < worst.0
         {
             *worst = candidate;
         }

@@ -53,7 +53,7 @@ impl EntryStore {
         };
 
         let before = if namespace.kind() == MergeKind::Counter {
-            Snapshot::Total(self.index.counter_total(namespace, signed.key()))
+            Snapshot::Total(self.index.totals.get(namespace, signed.key()))
         } else {
             Snapshot::Value(self.index.visible_under(pending.key()).next().cloned())
         };
@@ -115,7 +115,7 @@ impl EntryStore {
     ) -> Option<StoreEvent> {
         let namespace = first_changed.namespace();
         let key = first_changed.key();
-        let total = self.index.counter_total(namespace, key);
+        let total = self.index.totals.get(namespace, key);
         if total == before {
             return None;
         }

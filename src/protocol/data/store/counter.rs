@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::gc::STEP_ENTRIES;
-use super::index::{key_path, scan_range};
+use super::index::key_path;
 use super::write::LocalWrite;
 use super::{ChangeCause, EntryStore, WriteError};
 use crate::protocol::data::clock::is_future;
@@ -55,12 +55,14 @@ fn is_base(signed: &SignedEntry) -> bool {
     signed.counter_shard().is_some_and(CounterShard::is_base)
 }
 
-pub(super) fn total_of(signed: &SignedEntry) -> i128 {
+fn total_of(signed: &SignedEntry) -> i128 {
     signed.counter_shard().map_or(0, |shard| shard.total.into())
 }
 
-pub(super) fn clamp(sum: i128) -> i64 {
-    i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
+/// Returns the sum of `shards`, which saturates at the limits of `i64`, or `None` if there are none.
+pub(super) fn sum_of<'a>(shards: impl Iterator<Item = &'a SignedEntry>) -> Option<i64> {
+    let sum = shards.map(total_of).reduce(|sum, total| sum + total)?;
+    Some(i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX }))
 }
 
 impl EntryStore {
@@ -70,7 +72,7 @@ impl EntryStore {
     /// The sum saturates at the limits of `i64`.
     #[must_use]
     pub fn counter(&self, namespace: Namespace, key: &str) -> i64 {
-        clamp(self.exact_total(namespace, key))
+        self.index.totals.get(namespace, key).unwrap_or(0)
     }
 
     /// Iterates in key order over the counters whose keys start with `prefix`, as `(key, total)`.
@@ -83,30 +85,13 @@ impl EntryStore {
         prefix: &str,
         after: Option<&str>,
     ) -> impl Iterator<Item = (&str, i64)> + use<'_> {
-        let (start, end) = scan_range(namespace, prefix, after.map(|key| (key, None)));
-        let mut shards = self.index.shards_between(&start, &end).peekable();
-
-        // The shards of a counter are adjacent.
-        core::iter::from_fn(move || {
-            let (key, first) = shards.next()?;
-            let mut sum = i128::from(first);
-            while let Some((_, total)) = shards.next_if(|(other, _)| *other == key) {
-                sum += i128::from(total);
-            }
-            Some((key, clamp(sum)))
-        })
+        self.index.totals.scan(namespace, prefix, after)
     }
 
     /// Returns `true` if a member has added to the counter `key` since it was last deleted, even if
     /// its total is 0.
     pub(crate) fn has_counter(&self, namespace: Namespace, key: &str) -> bool {
-        let path = key_path(namespace, key, None);
-        self.index.visible_under(&path).next().is_some()
-    }
-
-    fn exact_total(&self, namespace: Namespace, key: &str) -> i128 {
-        let counted = self.index.visible_under(&key_path(namespace, key, None));
-        counted.map(total_of).sum()
+        self.index.totals.get(namespace, key).is_some()
     }
 
     /// Chooses the shards to which this run adds. `random` must differ at every start.

@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::counter::{clamp, total_of};
+use super::counter::sum_of;
 use super::history::{RetiredEntry, ShelfId};
 use super::index::{EntryIndex, StoredEntry, scan_range};
 use super::persist::Row;
@@ -134,7 +134,7 @@ impl PastRead {
         let is_counter = self.query.namespace.kind() == MergeKind::Counter;
         let keys = self.found.into_iter().map(|(key, entries)| {
             let mut entries = visible(hasher, entries, self.query.at);
-            let total = is_counter.then(|| clamp(entries.iter().map(total_of).sum()));
+            let total = is_counter.then(|| sum_of(entries.iter()).unwrap_or(0));
             if is_counter {
                 entries = Vec::from_iter(entries.into_iter().max_by_key(SignedEntry::lww_order));
             }

@@ -399,3 +399,17 @@ fn own_shards_beyond_counted_limit_are_folded_instead_of_collected() {
     }
     assert_consistent(&store);
 }
+
+#[test]
+fn scan_of_counters_is_limited_by_its_prefix_and_its_cursor() {
+    let mut store = store(1);
+    let greatest = format!("b{}", String::from(char::MAX).repeat(127));
+    for key in ["a", "b", "b1", &greatest, "c"] {
+        store.increment(T0, KARMA, key, 1).unwrap();
+    }
+    let all = ["b", "b1", &greatest];
+    for (cursor, skipped) in [(None, 0), (Some("a"), 0), (Some("b"), 1), (Some("c"), 3)] {
+        let found = store.scan_counters(KARMA, "b", cursor).map(|(key, _)| key);
+        assert_eq!(Vec::from_iter(found), all[skipped..], "{cursor:?}");
+    }
+}

@@ -92,6 +92,22 @@ fn assert_logs_match_scan(store: &mut EntryStore) {
     }
 }
 
+/// Asserts that each counter has the sum of its visible shards.
+fn assert_totals_match_shards(store: &EntryStore) {
+    let mut expected = BTreeMap::<&str, i64>::new();
+    for signed in store
+        .index
+        .iter()
+        .filter(|signed| !store.index.is_hidden(signed))
+    {
+        if let Some(shard) = signed.counter_shard() {
+            *expected.entry(signed.key()).or_default() += shard.total;
+        }
+    }
+    let found = store.scan_counters(KARMA, "", None);
+    assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
@@ -103,11 +119,7 @@ proptest! {
             disk.run(&mut store);
             assert_consistent(&store);
             assert_logs_match_scan(&mut store);
-
-            let keys = ["key 0", "key 1"].into_iter();
-            let counters = keys.filter(|key| store.has_counter(KARMA, key));
-            let totals = counters.map(|key| (key, store.counter(KARMA, key)));
-            prop_assert!(store.scan_counters(KARMA, "", None).eq(totals));
+            assert_totals_match_shards(&store);
 
             let keys = BTreeSet::from_iter(store.index.iter().map(SignedEntry::key));
             let now = store.index.clock();
@@ -124,6 +136,7 @@ proptest! {
             store.read_past(7, query);
             prop_assert_eq!(resumed, disk.run(&mut store));
         }
+        assert_totals_match_shards(&disk.restart(store.index.clock(), store.policy.clone()));
     }
 }
 
