@@ -22,9 +22,26 @@ macro_rules! hash_id {
     };
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
         pub struct $name(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; $len]);
+
+        impl Ord for $name {
+            /// Compares the bytes in lexicographic order.
+            #[inline]
+            fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+                // The first bytes of two hashes nearly always differ, which saves a call of `memcmp`.
+                let start = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
+                start(self).cmp(&start(other)).then_with(|| self.0.cmp(&other.0))
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl core::fmt::Debug for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
