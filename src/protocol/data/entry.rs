@@ -178,12 +178,20 @@ impl KeyLength {
 /// Returns the [size](SignedEntry::size) of an entry with these fields. `value` is `None` for a
 /// tombstone.
 pub(super) fn entry_size(namespace: Namespace, key: &str, value: Option<&Value>) -> u64 {
-    let value = match value {
+    let blob_len = match value {
+        Some(Value::Blob { length, .. }) => u64::from(*length),
+        _ => 0,
+    };
+    encoded_len(namespace, key, value) as u64 + blob_len
+}
+
+fn encoded_len(namespace: Namespace, key: &str, value: Option<&Value>) -> usize {
+    let value_len = match value {
         Some(Value::Inline(bytes)) => 2 + bytes.len(),
-        Some(Value::Blob { length, .. }) => 4 + 32 + *length as usize,
+        Some(Value::Blob { .. }) => 4 + 32,
         None => 0,
     };
-    (value_offset(namespace.name_bytes(), key.as_bytes()) + value + SIGNATURE_LEN) as u64
+    value_offset(namespace.name_bytes(), key.as_bytes()) + value_len + SIGNATURE_LEN
 }
 
 /// Returns the position of the value in an entry with this namespace name and key.
@@ -208,7 +216,7 @@ pub(crate) struct UnsignedEntry<'a> {
 impl UnsignedEntry<'_> {
     /// Encodes the entry and appends its signature, which is valid only in `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(encoded_len(self.namespace, self.key, self.value));
         let flags = match self.value {
             Some(Value::Inline(_)) => FLAG_INLINE,
             Some(Value::Blob { .. }) => FLAG_BLOB,
@@ -582,14 +590,19 @@ impl TreeKeyHasher {
         key: &str,
         shard: u64,
     ) -> TreeKey {
-        let mut hash = blake3::Hasher::new_keyed(&self.0);
-        hash.update(&namespace.header())
-            .update(namespace.name_bytes())
-            .update(author.as_bytes());
-        if namespace.kind() == MergeKind::Counter {
-            hash.update(&shard.to_be_bytes());
-        }
-        TreeKey(*hash.update(key.as_bytes()).finalize().as_bytes())
+        let shard: &[u8] = match namespace.kind() {
+            MergeKind::Counter => &shard.to_be_bytes(),
+            _ => &[],
+        };
+        // For so short an input, one call is faster than the incremental hasher.
+        let input = [
+            &namespace.header(),
+            namespace.name_bytes(),
+            author.as_bytes(),
+            shard,
+            key.as_bytes(),
+        ];
+        TreeKey(blake3::keyed_hash(&self.0, &input.concat()).into())
     }
 
     /// Returns the key under which a signed entry is stored in the Merkle tree.
