@@ -1,11 +1,10 @@
 //! Change events. The store notes a key's value before an operation first modifies its entries, and
 //! reports the keys whose values differ once the operation is complete.
 
-use alloc::boxed::Box;
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
-use super::index::key_path;
+use super::index::{EntryIndex, key_path};
 use super::{ChangeCause, CounterChange, EntryStore, StoreEvent, ValueChange};
 use crate::identity::BotId;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
@@ -44,34 +43,61 @@ impl EntryStore {
     /// Notes the current value of the key of `signed`. Call this before the entry is added, removed
     /// or expired.
     pub(super) fn begin_change(&mut self, signed: &SignedEntry) {
+        self.note_value(signed, |index, path| {
+            index.visible_under(path).next().cloned()
+        });
+    }
+
+    /// Like [`begin_change`](Self::begin_change), but faster for an entry that is known to be
+    /// visible.
+    pub(super) fn begin_change_of_visible(&mut self, signed: &SignedEntry) {
+        self.note_value(signed, |_, _| Some(signed.clone()));
+    }
+
+    /// `find_visible` returns the entry that supplies the value at a path.
+    fn note_value(
+        &mut self,
+        signed: &SignedEntry,
+        find_visible: impl FnOnce(&EntryIndex, &[u8]) -> Option<SignedEntry>,
+    ) {
         let namespace = signed.namespace();
         if namespace == Namespace::GC {
             return;
         }
-        let Entry::Vacant(pending) = self.pending_changes.entry(value_path(signed)) else {
-            return;
-        };
 
-        let before = if namespace.kind() == MergeKind::Counter {
-            Snapshot::Total(self.index.totals.get(namespace, signed.key()))
-        } else {
-            Snapshot::Value(self.index.visible_under(pending.key()).next().cloned())
-        };
-        let entry = signed.clone();
-        pending.insert(PendingChange { entry, before });
+        // The events of one key stay in order.
+        let path = value_path(signed);
+        if let Some(earlier) = self.backlog.changes.remove(&path) {
+            self.report_change(&path, earlier, ChangeCause::Policy);
+        }
+
+        if let Entry::Vacant(pending) = self.pending_changes.entry(path) {
+            let before = if namespace.kind() == MergeKind::Counter {
+                Snapshot::Total(self.index.totals.get(namespace, signed.key()))
+            } else {
+                Snapshot::Value(find_visible(&self.index, pending.key()))
+            };
+            let entry = signed.clone();
+            pending.insert(PendingChange { entry, before });
+        }
     }
 
     /// Emits an event for each key whose value has changed since
     /// [`begin_change`](Self::begin_change).
     pub(super) fn report_changes(&mut self, cause: ChangeCause) {
-        while let Some((path, PendingChange { entry, before })) = self.pending_changes.pop_first() {
-            let event = match before {
-                Snapshot::Value(before) => self.value_change(&path, &entry, before.as_ref(), cause),
-                Snapshot::Total(before) => self.counter_change(&entry, before, cause),
-            };
-            if let Some(event) = event {
-                self.notify(event);
-            }
+        while let Some((path, change)) = self.pending_changes.pop_first() {
+            self.report_change(&path, change, cause);
+        }
+    }
+
+    fn report_change(&mut self, path: &[u8], change: PendingChange, cause: ChangeCause) {
+        let PendingChange { entry, before } = change;
+        let event = match before {
+            Snapshot::Value(before) => self.value_change(path, &entry, before.as_ref(), cause),
+            Snapshot::Total(before) => self.counter_change(&entry, before, cause),
+        };
+        if let Some(event) = event {
+            self.notify(event);
         }
     }
 
@@ -95,7 +121,7 @@ impl EntryStore {
         // The event names the write that now decides the key. If the key has no entry left, it
         // names the one that was removed.
         let write = latest.unwrap_or(first_changed);
-        Some(StoreEvent::Changed(Box::new(ValueChange {
+        Some(StoreEvent::Changed(ValueChange {
             namespace: write.namespace(),
             key: write.key().into(),
             value,
@@ -103,7 +129,7 @@ impl EntryStore {
             written_at: write.since().time(),
             expires_at: write.expiry(),
             cause,
-        })))
+        }))
     }
 
     /// Returns the event for a counter, or `None` if its total is as before.
@@ -119,7 +145,7 @@ impl EntryStore {
         if total == before {
             return None;
         }
-        Some(StoreEvent::CounterChanged(Box::new(CounterChange {
+        Some(StoreEvent::CounterChanged(CounterChange {
             namespace,
             key: key.into(),
             total: total.unwrap_or(0),
@@ -127,7 +153,7 @@ impl EntryStore {
             // A total has no single author.
             author: first_changed.author(),
             cause,
-        })))
+        }))
     }
 
     /// Sets the time at which the store evaluates expiry, and reports the values that expire.

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::EntryStore;
-use super::index::{QuotaUsage, key_path};
+use super::index::{QuotaUsage, StoredEntry, key_path};
 use super::persist::{PAGE_PREFIX, RETIRED_PREFIX, Row, SUMMARY_PREFIX, blob_hash, row_key};
 use crate::identity::BotId;
 use crate::protocol::data::{Namespace, Quota, SignedEntry, TreeKey, ValueHash};
@@ -75,6 +75,14 @@ impl Codec for RetiredEntry {
 }
 
 impl RetiredEntry {
+    pub(super) fn new(stored: StoredEntry, retired_at: UnixMillis) -> Self {
+        Self {
+            retired_at,
+            lifetime_ms: retired_at.0.saturating_sub(stored.received_at.0),
+            signed: stored.signed,
+        }
+    }
+
     fn encoded_len(&self) -> usize {
         2 * size_of::<u64>() + self.signed.bytes().len()
     }

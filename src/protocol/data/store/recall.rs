@@ -205,9 +205,11 @@ impl EntryStore {
         }
     }
 
-    /// Runs the queued tasks until one has to wait for a page.
+    /// Runs the queued tasks until one has to wait for a page. None starts while excluded entries
+    /// are on their way to the history.
     pub(super) fn run_recall(&mut self) {
         while self.recall.running.is_none()
+            && !self.is_excluding()
             && let Some(task) = self.recall.queued.pop_front()
         {
             let running = self.start_task(task);

@@ -183,14 +183,14 @@ fn increment_and_deletion_are_reported_with_new_total() {
     assert!(store.increment(T0, KARMA, "key", -2).is_ok());
     assert!(store.delete(T0, KARMA, "key").is_ok());
     let event = |total, author, cause| {
-        StoreEvent::CounterChanged(alloc::boxed::Box::new(CounterChange {
+        StoreEvent::CounterChanged(CounterChange {
             namespace: KARMA,
             key: "key".into(),
             total,
             is_deleted: total == 0,
             author: id(author),
             cause,
-        }))
+        })
     };
     assert_eq!(
         events(&mut store),

@@ -417,30 +417,6 @@ fn crash_while_entries_move_to_and_from_pages_ends_in_same_state_after_restart()
 }
 
 #[test]
-fn voiding_a_flood_takes_about_one_write_for_each_entry_and_no_crash_loses_one() {
-    let (mut store, mut disk) = (store(1), Disk::default());
-    write_keys(&mut store, 2_000, 0, &some_inline("flood"));
-    let root = store.root();
-    disk.run(&mut store);
-
-    let removal = policy_without_4(Some(UnixMillis(0)));
-    store.set_policy(T0, removal.clone());
-    assert!(store.is_empty());
-    let mut writes = 0;
-    while let Some(action) = disk.step(&mut store) {
-        if matches!(action, StoreAction::Persist { .. }) {
-            writes += 1;
-            if writes % 200 == 1 {
-                let mut disk = disk.clone();
-                assert!(disk.restart(T0, removal.clone()).is_empty());
-                assert_eq!(disk.restart(T0, everyone()).root(), root, "{writes}");
-            }
-        }
-    }
-    assert!(writes < 2_000 + 2 * MAX_TAIL_ENTRIES, "{writes}");
-}
-
-#[test]
 fn voided_flood_is_not_loaded_at_a_start_and_can_be_purged() {
     let (mut store, mut disk) = (store(1), Disk::default());
     put(&mut store, T0, TOPICS, "a", "first");

@@ -4,6 +4,7 @@ mod clocks;
 mod counters;
 mod encoding;
 mod events;
+mod exclusion;
 mod gc;
 mod greatest_version;
 mod history;
