@@ -4,7 +4,6 @@
 //! record's id. It is ordered by `since`, the version of a record's original write. A scan's cursor
 //! is the position of the last record that it has returned.
 
-use alloc::collections::BinaryHeap;
 use alloc::format;
 use alloc::string::String;
 
@@ -216,24 +215,8 @@ pub(super) fn top_counters(core: &Core, params: &api::TopCounters) -> Result<Rep
     check_prefix(&params.prefix)?;
     let limit = page_limit(Some(params.limit))?;
 
-    // The heap has the best counters so far, with the worst on top. Most others take only one
-    // comparison with that. The keys arrive in order, so a later one loses a tie.
-    let mut best = BinaryHeap::<(i64, &str, i64)>::with_capacity(limit);
-    for (key, total) in core.store().scan_counters(namespace, &params.prefix, None) {
-        // The complement reverses the order like a negation, but cannot overflow.
-        let rank = if params.lowest { total } else { !total };
-        let candidate = (rank, key, total);
-        if best.len() < limit {
-            best.push(candidate);
-        } else if let Some(mut worst) = best.peek_mut()
-            && rank < worst.0
-        {
-            *worst = candidate;
-        }
-    }
-
-    let ranking = best.into_sorted_vec().into_iter();
-    let entries = ranking.map(|(_, key, total)| api::CounterEntry {
+    let ranking = (core.store()).top_counters(namespace, &params.prefix, limit, params.lowest);
+    let entries = ranking.into_iter().map(|(key, total)| api::CounterEntry {
         key: key.into(),
         total,
     });

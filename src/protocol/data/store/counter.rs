@@ -88,6 +88,18 @@ impl EntryStore {
         self.index.totals.scan(namespace, prefix, after)
     }
 
+    /// Returns the `limit` counters with the highest or the `lowest` totals among those that start
+    /// with `prefix`, as `(key, total)`. Equal totals are ordered by key.
+    pub(crate) fn top_counters(
+        &self,
+        namespace: Namespace,
+        prefix: &str,
+        limit: usize,
+        lowest: bool,
+    ) -> Vec<(&str, i64)> {
+        self.index.totals.top(namespace, prefix, limit, lowest)
+    }
+
     /// Returns `true` if a member has added to the counter `key` since it was last deleted, even if
     /// its total is 0.
     pub(crate) fn has_counter(&self, namespace: Namespace, key: &str) -> bool {

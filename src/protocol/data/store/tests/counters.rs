@@ -413,3 +413,23 @@ fn scan_of_counters_is_limited_by_its_prefix_and_its_cursor() {
         assert_eq!(Vec::from_iter(found), all[skipped..], "{cursor:?}");
     }
 }
+
+#[test]
+fn equal_totals_are_ranked_by_key_in_both_directions() {
+    let mut store = store(1);
+    for (key, amount) in [
+        ("kd", 1),
+        ("kc", 5),
+        ("kb", 1),
+        ("ka", 4),
+        ("ke", 3),
+        ("ka", 1),
+    ] {
+        store.increment(T0, KARMA, key, amount).unwrap();
+    }
+    for prefix in ["", "k"] {
+        let top = |lowest| store.top_counters(KARMA, prefix, 4, lowest);
+        assert_eq!(top(false), [("ka", 5), ("kc", 5), ("ke", 3), ("kb", 1)]);
+        assert_eq!(top(true), [("kb", 1), ("kd", 1), ("ke", 3), ("ka", 5)]);
+    }
+}

@@ -92,7 +92,7 @@ fn assert_logs_match_scan(store: &mut EntryStore) {
     }
 }
 
-/// Asserts that each counter has the sum of its visible shards.
+/// Asserts that each counter has the sum of its visible shards, and is ranked by it.
 fn assert_totals_match_shards(store: &EntryStore) {
     let mut expected = BTreeMap::<&str, i64>::new();
     for signed in store
@@ -104,8 +104,18 @@ fn assert_totals_match_shards(store: &EntryStore) {
             *expected.entry(signed.key()).or_default() += shard.total;
         }
     }
-    let found = store.scan_counters(KARMA, "", None);
-    assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+    let mut expected = Vec::from_iter(expected);
+    assert_eq!(
+        Vec::from_iter(store.scan_counters(KARMA, "", None)),
+        expected
+    );
+
+    // All keys have both prefixes.
+    for (prefix, lowest) in [("", false), ("", true), ("key", false), ("key", true)] {
+        expected.sort_by_key(|&(key, total)| (if lowest { total } else { !total }, key));
+        assert_eq!(store.top_counters(KARMA, prefix, 9, lowest), expected);
+        assert_eq!(store.count(KARMA, prefix), expected.len());
+    }
 }
 
 proptest! {
