@@ -69,8 +69,8 @@ fn departure_without_a_confirmation_fails_unless_it_is_forced() {
                 "full disk" => sim.fill_disk(&ann, DAY),
                 _ => {}
             }
-            // A bot whose disk is full accepts 16 MiB.
-            put_large_values(&bob, if fault == "full disk" { 900 } else { 1 }).await;
+            // A bot whose disk is full accepts 16 MiB, and the 4 MiB that it may have requested.
+            put_large_values(&bob, if fault == "full disk" { 1_200 } else { 1 }).await;
             keep_writing(&sim, &bob, SECOND);
 
             let start = sim.now();
