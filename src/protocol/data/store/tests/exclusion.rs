@@ -67,6 +67,7 @@ fn restart_between_two_steps_resumes_the_voiding_and_loses_no_entry() {
 #[test]
 fn readmission_between_two_steps_brings_all_entries_back() {
     let (mut store, mut disk, root) = voiding();
+    disk.run(&mut store);
     store.set_policy(T0, everyone());
     finish(&mut store, &mut disk);
     assert_eq!(store.root(), root);
@@ -77,6 +78,7 @@ fn readmission_between_two_steps_brings_all_entries_back() {
 fn purge_waits_for_the_last_step() {
     let (mut store, mut disk, _) = voiding();
     store.purge_history(7, id(4));
+    disk.run(&mut store);
     finish(&mut store, &mut disk);
     assert!(disk.restart(T0, everyone()).is_empty());
 }
