@@ -73,7 +73,9 @@ export async function spawnProgram(args: string[], secrets: NodeJS.ProcessEnv): 
 export async function dial(dataDir: string): Promise<Transport> {
   const socket = await openControlSocket(dataDir).catch((error: NodeJS.ErrnoException) => {
     if (error.code === "ENOENT" || error.code === "ECONNREFUSED") {
-      const hint = "start it with `interbot run`, or use `open`";
+      const hint =
+        "start the application or service that runs it; only if it ran on its own, use " +
+        "`interbot run` or `open`";
       throw new StoppedError(`no bot is running in ${dataDir}`, hint);
     }
     throw new IoError(`cannot connect to the bot in ${dataDir}: ${error.message}`);

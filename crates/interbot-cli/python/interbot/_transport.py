@@ -125,7 +125,10 @@ async def dial(data_dir: Path) -> Transport:
     try:
         reader, writer = await _open_control_socket(data_dir)
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        hint = "start it with `interbot run`, or use `interbot.open`"
+        hint = (
+            "start the application or service that runs it; only if it ran on its own, use "
+            "`interbot run` or `interbot.open`"
+        )
         raise StoppedError(f"no bot is running in {data_dir}", hint) from error
     except OSError as error:
         raise IoError(f"cannot connect to the bot in {data_dir}: {error}") from error
