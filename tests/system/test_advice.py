@@ -31,6 +31,8 @@ def test_advised_commands_reach_the_bot(program, testbed):
     assert advised(notes, "interbot join") == "interbot join - --name NAME", "it is for another bot"
     assert "``" not in notes
     assert "revoked" in paste(advised(notes, "interbot revoke"))
+    hint = execute("new", "join nonsense", status=None).stderr
+    assert advised(hint, "interbot invite") == "interbot invite", "it is for another bot"
 
     Path(ann.name, "key").chmod(0o644)
     paste(advised(execute(ann.name, "doctor", status=1).stdout, "chmod"))

@@ -101,7 +101,7 @@ impl Output {
             escape_lines(&error.message)
         ));
         if let Some(hint) = &error.hint {
-            self.hint(hint);
+            self.write_note(&format!("{HINT}hint:{HINT:#} {}", escape(hint)));
         }
     }
 
@@ -112,11 +112,6 @@ impl Output {
         } else {
             format!("{WARNING}warning:{WARNING:#} {}", escape(&message))
         });
-    }
-
-    /// Suggests the next step, unless the output is JSON.
-    pub(crate) fn hint(self, message: &str) {
-        self.note(&format!("{HINT}hint:{HINT:#} {}", escape(message)));
     }
 
     /// Prints a remark on standard error, unless the output is JSON.
