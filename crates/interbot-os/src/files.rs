@@ -13,7 +13,7 @@ pub enum Access {
     /// always `PATH.unfinished`, which the next write removes. One process may write at a time.
     Private,
     /// Whoever may read the file that it replaces, or else the user's new files. The temporary
-    /// file has a random name.
+    /// file has a hidden, random name.
     Usual,
 }
 
@@ -96,7 +96,7 @@ fn write_and_install(
     let mut unfinished = path.to_owned();
     if access == Access::Usual {
         let random = getrandom::u64().map_err(io::Error::other)?;
-        unfinished.as_mut_os_string().push(format!(".{random:x}"));
+        unfinished.set_file_name(format!(".{random:x}"));
     }
     unfinished.as_mut_os_string().push(".unfinished");
 
@@ -220,6 +220,15 @@ mod tests {
             assert_eq!(fs::read(&path).unwrap(), b"first");
             assert_eq!(count_files(dir.path()), 1);
         }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn usual_file_can_have_the_longest_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x".repeat(255));
+        write_new(&path, Access::Usual, |_| Ok(())).unwrap();
+        replace(&path, Access::Usual, b"new").unwrap();
     }
 
     #[test]
