@@ -133,6 +133,15 @@ def test_log_is_listed_in_its_order(program, testbed, browser):
     assert not browser.errors, browser.errors
 
 
+def test_map_of_dates_is_not_taken_for_a_log(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    for day in "20270108", "20270101":
+        ann.run(f"put topics {day} tea")
+    open_dashboard(browser, ann)
+    browser.wait_for("#entries", "tea")
+    assert browser.text("#entries button") == "20270101"
+
+
 def test_long_value_is_folded(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     ann.run(f"put facts essay '{'tea ' * 12_000}end'")

@@ -74,7 +74,8 @@ impl Query {
         let is_map = self.kind == MergeKind::LastWriterWins;
         let scopes = entries.iter().map(|entry| scope_of(&entry.key));
         let scopes: Option<Vec<&str>> = scopes.collect();
-        let mut scopes = scopes.filter(|_| is_map).unwrap_or_default();
+        let may_be_log = is_map && !entries.iter().all(|entry| ends_in_hex(&entry.key));
+        let mut scopes = scopes.filter(|_| may_be_log).unwrap_or_default();
         scopes.dedup();
         if let [scope] = scopes[..]
             && self.cursor.is_none()
@@ -160,6 +161,12 @@ fn scope_of(key: &str) -> Option<&str> {
     // Ids lack the letters that are mistaken for digits.
     let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z') && !b"ilou".contains(&byte);
     (id.len() == ID_LEN && id.bytes().all(is_digit)).then_some(scope)
+}
+
+/// Returns `true` if `key` ends like a date, a number or a short hash. Only one id in 256 does.
+fn ends_in_hex(key: &str) -> bool {
+    let mut end = key.bytes().rev().take(ID_LEN);
+    end.all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns what precedes the id in the key of each record of the log `scope`.
