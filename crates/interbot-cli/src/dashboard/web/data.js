@@ -1,8 +1,8 @@
 // Browsing and editing the shared data.
 
 import {
-  button, buttons, byId, choice, element, field, localTime, openDialog, paragraph, perform, request,
-  show, showDialogError, table,
+  button, buttons, byId, choice, element, field, localTime, openDialog, paragraph, perform, prose,
+  request, show, showDialogError, table,
 } from "./ui.js";
 
 const MAP = "last_writer_wins";
@@ -17,6 +17,8 @@ const COLUMNS = ["Key", "Id", "Value", "Total", "Author", "Written", "Expires"];
 const VALUE_COLUMNS = ["Value", "Author", "Written"];
 const FOREIGN_VALUE =
   "You have selected another member's value, which only that member can change.";
+const KEEPS_CHANGING =
+  "It keeps changing. Stop what writes it, or use `interbot delete`, which does not ask.";
 const FORMATS = { text: "Text", json: "JSON" };
 
 const selected = () => JSON.parse(byId("namespace").value || "null");
@@ -268,13 +270,14 @@ export class DataBrowser {
       const columns = target.kind === COUNTER ? undefined : VALUE_COLUMNS;
       const shown = table({ ...value, placeholder }, { columns });
       const present = element("div", { id: "present", class: "scroll" }, shown);
+      let changes = 0;
       openDialog(`Delete ${title}?`, [present, paragraph("", effect)], {
         verb: "Delete",
         toAction: (_, warnings) =>
           ({ type: "delete", ...target, seen: warnings.length > 0 ? warnings : seen }),
         onDone: () => this.reload(),
         // The warning has the newer value.
-        onWarned: () => present.remove(),
+        onWarned: () => present.replaceChildren(...(++changes > 1 ? prose(KEEPS_CHANGING) : [])),
       });
     });
   }
