@@ -6,8 +6,8 @@ const CHANGE_TIMEOUT_MS = 20_000;
 const READS = ["browse", "history", "get", "preview_deletion"];
 /** The replies to these actions cite keys and values, which are shown as they are. */
 const WRITES = ["put", "delete", "increment"];
-/** A value with more characters is folded. */
-const MAX_UNFOLDED = 300;
+/** A value with more characters is folded. A line of IRC has fewer. */
+const MAX_UNFOLDED = 500;
 
 export const byId = (id) => document.getElementById(id);
 
@@ -97,7 +97,7 @@ function cellText({ text, tone }, isProse) {
 function folded(text) {
   const characters = [...text];
   if (characters.length <= MAX_UNFOLDED) return text;
-  const start = element("span", {}, `${characters.slice(0, MAX_UNFOLDED / 3).join("")}… `);
+  const start = element("span", {}, `${characters.slice(0, MAX_UNFOLDED / 5).join("")}… `);
   const length = element("b", {}, `${characters.length.toLocaleString()} characters`);
   return element("details", {}, element("summary", {}, start, length), text);
 }
