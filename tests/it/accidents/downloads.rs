@@ -222,6 +222,27 @@ fn upload_that_awaits_confirmation_advances_while_its_receiver_downloads_from_ot
 }
 
 #[test]
+fn offline_writes_do_not_wait_for_a_long_download() {
+    Sim::run(1, async |sim| {
+        let ([ann, .., eve], _) = community(&sim).await;
+        sim.partition([&eve], []);
+        sim.sleep(MINUTE).await;
+        write_all(&eve, "short", 20, 100).await;
+        write_all(&eve, "long", 2, 4_000).await;
+        sim.stop(&eve).await;
+        write_all(&ann, "v", 500, 2_000).await;
+        sim.heal();
+        sim.with_network(|net| net.set_downlink(EVE, Some(8_000)));
+
+        let eve = sim.restart(&eve).await;
+        sim.sleep(15 * SECOND).await;
+        assert!(count_of(&eve, "v").await < 100);
+        assert_eq!(count_of(&ann, "short").await, 20);
+        assert_eq!(count_of(&ann, "long").await, 2);
+    });
+}
+
+#[test]
 fn hub_keeps_up_with_leaves_whose_slow_uplinks_share_no_line() {
     Sim::run(1, async |sim| {
         let (bots, _) = community(&sim).await;

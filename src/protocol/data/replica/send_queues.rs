@@ -148,6 +148,11 @@ impl DataSendQueues {
             .push(signed, blob, Some(from), self.last_own_write);
     }
 
+    /// Pushes an entry that this bot has written earlier to all neighbours.
+    pub(super) fn push_again(&mut self, signed: SignedEntry) {
+        self.entries.push(signed, None, None, self.last_own_write);
+    }
+
     /// Like [`push_own`](Self::push_own), but leaves the entry to the neighbours' sync sessions.
     pub(super) fn withhold_own(&mut self, write: u64) {
         self.last_own_write = write;
