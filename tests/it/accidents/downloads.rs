@@ -224,11 +224,14 @@ fn upload_that_awaits_confirmation_advances_while_its_receiver_downloads_from_ot
 #[test]
 fn offline_writes_do_not_wait_for_a_long_download() {
     Sim::run(1, async |sim| {
-        let ([ann, .., eve], _) = community(&sim).await;
-        sim.partition([&eve], []);
+        let ([ann, .., dan, eve], _) = community(&sim).await;
+        sim.partition([&dan, &eve], []);
         sim.sleep(MINUTE).await;
         write_all(&eve, "short", 20, 100).await;
         write_all(&eve, "long", 2, 4_000).await;
+        write_all(&dan, "later", 1, 100).await;
+        sim.sleep(SECOND).await;
+        sim.stop(&dan).await;
         sim.stop(&eve).await;
         write_all(&ann, "v", 500, 2_000).await;
         sim.heal();
