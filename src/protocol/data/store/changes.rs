@@ -4,9 +4,8 @@
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
-use super::index::{EntryIndex, key_path};
+use super::index::key_path;
 use super::{ChangeCause, CounterChange, EntryStore, StoreEvent, ValueChange};
-use crate::identity::BotId;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
 
@@ -25,41 +24,28 @@ pub(super) struct PendingChange {
     before: Snapshot,
 }
 
-/// Returns the author under which the value of `signed` is read: its own in a per-author namespace,
-/// and otherwise `None`.
-fn reader_author(signed: &SignedEntry) -> Option<BotId> {
-    (signed.namespace().kind() == MergeKind::PerAuthor).then(|| signed.author())
+impl PendingChange {
+    /// Returns the change for the removal of `signed`, which has supplied the value of its key.
+    pub(super) fn removal_of(signed: &SignedEntry) -> Self {
+        Self {
+            entry: signed.clone(),
+            before: Snapshot::Value(Some(signed.clone())),
+        }
+    }
 }
 
+/// Returns the path under which the value of `signed` is read. Only in a per-author namespace does
+/// it include the author.
 fn value_path(signed: &SignedEntry) -> Vec<u8> {
-    key_path(
-        signed.namespace(),
-        signed.key(),
-        reader_author(signed).as_ref(),
-    )
+    let is_per_author = signed.namespace().kind() == MergeKind::PerAuthor;
+    let author = is_per_author.then(|| signed.author());
+    key_path(signed.namespace(), signed.key(), author.as_ref())
 }
 
 impl EntryStore {
     /// Notes the current value of the key of `signed`. Call this before the entry is added, removed
     /// or expired.
     pub(super) fn begin_change(&mut self, signed: &SignedEntry) {
-        self.note_value(signed, |index, path| {
-            index.visible_under(path).next().cloned()
-        });
-    }
-
-    /// Like [`begin_change`](Self::begin_change), but faster for an entry that is known to be
-    /// visible.
-    pub(super) fn begin_change_of_visible(&mut self, signed: &SignedEntry) {
-        self.note_value(signed, |_, _| Some(signed.clone()));
-    }
-
-    /// `find_visible` returns the entry that supplies the value at a path.
-    fn note_value(
-        &mut self,
-        signed: &SignedEntry,
-        find_visible: impl FnOnce(&EntryIndex, &[u8]) -> Option<SignedEntry>,
-    ) {
         let namespace = signed.namespace();
         if namespace == Namespace::GC {
             return;
@@ -75,7 +61,7 @@ impl EntryStore {
             let before = if namespace.kind() == MergeKind::Counter {
                 Snapshot::Total(self.index.totals.get(namespace, signed.key()))
             } else {
-                Snapshot::Value(find_visible(&self.index, pending.key()))
+                Snapshot::Value(self.index.visible_under(pending.key()).next().cloned())
             };
             let entry = signed.clone();
             pending.insert(PendingChange { entry, before });
@@ -93,7 +79,7 @@ impl EntryStore {
     fn report_change(&mut self, path: &[u8], change: PendingChange, cause: ChangeCause) {
         let PendingChange { entry, before } = change;
         let event = match before {
-            Snapshot::Value(before) => self.value_change(path, &entry, before.as_ref(), cause),
+            Snapshot::Value(before) => self.value_change(path, before.as_ref(), cause),
             Snapshot::Total(before) => self.counter_change(&entry, before, cause),
         };
         if let Some(event) = event {
@@ -106,7 +92,6 @@ impl EntryStore {
     fn value_change(
         &self,
         path: &[u8],
-        first_changed: &SignedEntry,
         before: Option<&SignedEntry>,
         cause: ChangeCause,
     ) -> Option<StoreEvent> {
@@ -120,7 +105,7 @@ impl EntryStore {
 
         // The event names the write that now decides the key. If the key has no entry left, it
         // names the one that was removed.
-        let write = latest.unwrap_or(first_changed);
+        let write = latest.or(before)?;
         Some(StoreEvent::Changed(ValueChange {
             namespace: write.namespace(),
             key: write.key().into(),

@@ -13,16 +13,16 @@ use core::time::Duration;
 
 use super::changes::PendingChange;
 use super::history::{EXCLUDED, MAX_TAIL_ENTRIES, RetiredEntry, ShelfId, pack};
-use super::index::{EntrySlot, QuotaUsage, StoredEntry};
+use super::index::{EntrySlot, QuotaUsage, into_value_path};
 use super::persist::Row;
 use super::{ChangeCause, EntryStore, Removal};
 use crate::identity::BotId;
 use crate::protocol::data::TreeKey;
 
 /// Number of entries, and of changes, that one step handles.
-pub(super) const EXCLUSION_STEP_ENTRIES: usize = 4_096;
+pub(super) const EXCLUSION_STEP_ENTRIES: usize = 2_048;
 /// Running time from the start of one step to the next.
-const STEP_INTERVAL: Duration = Duration::from_millis(25);
+const STEP_INTERVAL: Duration = Duration::from_millis(12);
 
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -58,22 +58,31 @@ impl EntryStore {
         }
         self.log.truncate();
 
-        let slots = excluded.into_iter().map(|(_, slot)| slot);
-        let [visible, hidden] = self.index.in_path_order(slots);
-        for slot in &visible {
-            self.begin_change_of_visible(&self.index.signed(*slot).clone());
+        let slots: Vec<EntrySlot> = excluded.into_iter().map(|(_, slot)| slot).collect();
+        for signed in self.index.without_value(&slots) {
+            self.begin_change(&signed);
         }
-        for slot in &hidden {
-            self.begin_change(&self.index.signed(*slot).clone());
-        }
-        self.backlog.changes.append(&mut self.pending_changes);
+        let removed = self.index.remove_all(&slots);
+
+        // Any other entry is itself the earlier value of its key, which saves looking that up.
+        let now = self.index.clock();
+        let (changes, mut entries): (Vec<_>, Vec<_>) = (removed.into_iter())
+            .map(|(path, stored)| {
+                let change = PendingChange::removal_of(&stored.signed);
+                let entry = (stored.row, RetiredEntry::new(stored, now));
+                ((into_value_path(path), change), entry)
+            })
+            .unzip();
+
+        // The values that were noted above or before take precedence.
+        let mut changes = BTreeMap::from_iter(changes);
+        changes.append(&mut self.pending_changes);
+        changes.append(&mut self.backlog.changes);
+        self.backlog.changes = changes;
 
         // Adjacent rows share the pages of a database.
-        let mut removed = self.index.remove_all(&[visible, hidden].concat());
-        removed.sort_unstable_by_key(|stored| stored.row);
-        let now = self.index.clock();
-        let retire = |stored: StoredEntry| (stored.row, RetiredEntry::new(stored, now));
-        self.backlog.entries.extend(removed.into_iter().map(retire));
+        entries.sort_unstable_by_key(|(row, _)| *row);
+        self.backlog.entries.extend(entries);
     }
 
     /// Returns the tree keys and slots of the entries of `author` that the policy does not admit,

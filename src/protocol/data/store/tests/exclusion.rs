@@ -100,3 +100,31 @@ fn write_between_two_steps_is_reported_after_the_voiding_of_its_key() {
     ];
     assert_eq!(Vec::from_iter(changes), expected);
 }
+
+#[test]
+fn value_that_is_voided_with_the_one_that_it_hides_is_reported_once() {
+    let mut both = policy(&[1, 2]);
+    let cutoff = Some(RemovalCutoff::from_time(UnixMillis(0)));
+    both.former_members = [(id(3), cutoff), (id(4), cutoff)].into();
+
+    // The two authors are removed together, or the second between two steps.
+    for policies in [vec![both.clone()], vec![removal(), both]] {
+        let mut store = store(1);
+        let older = signed_at(3, T0, TOPICS, LAST_KEY, &some_inline("older"));
+        merge_at(&mut store, T0, &[older]);
+        write_keys(&mut store, 2 * KEYS, 1, &some_inline("flood"));
+        let mut disk = disk_of(&mut store);
+        for policy in policies {
+            store.set_policy(T0, policy);
+        }
+
+        let events = finish(&mut store, &mut disk).into_iter();
+        let changes = events.filter_map(|event| match event {
+            StoreEvent::Changed(change) if change.key == LAST_KEY => {
+                Some((change.value, change.author))
+            }
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(changes), [(None, id(4))]);
+    }
+}
