@@ -9,29 +9,13 @@ use super::{ChangeCause, CounterChange, EntryStore, StoreEvent, ValueChange};
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
 
-/// The result of reading a key.
-enum Snapshot {
-    /// The entry that supplies the value, or `None` if there is no value.
+/// The earlier state of a key whose entries the current operation has modified.
+pub(super) enum PendingChange {
+    /// The entry that supplied the value, or `None` if there was no value.
     Value(Option<SignedEntry>),
-    /// The total of a counter, or `None` if it has no shard that counts.
-    Total(Option<i64>),
-}
-
-/// A key whose entries the current operation has modified.
-pub(super) struct PendingChange {
-    /// The first entry for the key that the operation added, removed or expired.
-    entry: SignedEntry,
-    before: Snapshot,
-}
-
-impl PendingChange {
-    /// Returns the change for the removal of `signed`, which has supplied the value of its key.
-    pub(super) fn removal_of(signed: &SignedEntry) -> Self {
-        Self {
-            entry: signed.clone(),
-            before: Snapshot::Value(Some(signed.clone())),
-        }
-    }
+    /// The total of a counter, or `None` if it had no shard that counted, and the first of its
+    /// entries that the operation added, removed or expired.
+    Total(Option<i64>, SignedEntry),
 }
 
 /// Returns the path under which the value of `signed` is read. Only in a per-author namespace does
@@ -58,13 +42,13 @@ impl EntryStore {
         }
 
         if let Entry::Vacant(pending) = self.pending_changes.entry(path) {
-            let before = if namespace.kind() == MergeKind::Counter {
-                Snapshot::Total(self.index.totals.get(namespace, signed.key()))
+            let change = if namespace.kind() == MergeKind::Counter {
+                let total = self.index.totals.get(namespace, signed.key());
+                PendingChange::Total(total, signed.clone())
             } else {
-                Snapshot::Value(self.index.visible_under(pending.key()).next().cloned())
+                PendingChange::Value(self.index.visible_under(pending.key()).next().cloned())
             };
-            let entry = signed.clone();
-            pending.insert(PendingChange { entry, before });
+            pending.insert(change);
         }
     }
 
@@ -77,10 +61,9 @@ impl EntryStore {
     }
 
     fn report_change(&mut self, path: &[u8], change: PendingChange, cause: ChangeCause) {
-        let PendingChange { entry, before } = change;
-        let event = match before {
-            Snapshot::Value(before) => self.value_change(path, before.as_ref(), cause),
-            Snapshot::Total(before) => self.counter_change(&entry, before, cause),
+        let event = match change {
+            PendingChange::Value(before) => self.value_change(path, before.as_ref(), cause),
+            PendingChange::Total(before, first) => self.counter_change(&first, before, cause),
         };
         if let Some(event) = event {
             self.notify(event);

@@ -68,7 +68,7 @@ impl EntryStore {
         let now = self.index.clock();
         let (changes, mut entries): (Vec<_>, Vec<_>) = (removed.into_iter())
             .map(|(path, stored)| {
-                let change = PendingChange::removal_of(&stored.signed);
+                let change = PendingChange::Value(Some(stored.signed.clone()));
                 let entry = (stored.row, RetiredEntry::new(stored, now));
                 ((into_value_path(path), change), entry)
             })
