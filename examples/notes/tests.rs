@@ -37,9 +37,14 @@ impl Events {
     async fn serve(self, sim: Sim, bot: Bot, chat: Chat, mut output: interbot_chat::Events) {
         while let Some(event) = output.next().await {
             match event {
+                // A line that is under way holds up no ping, so `send` knows when that is answered.
                 Event::Say(line) => {
-                    self.send(&sim, &bot, &line.text).await;
-                    chat.handle_sent(line.receipt.expect("`ping` is set"));
+                    let shared = (self.clone(), sim.clone(), bot.clone(), chat.clone());
+                    sim.spawn(&bot, async move {
+                        let (events, sim, bot, chat) = shared;
+                        events.send(&sim, &bot, &line.text).await;
+                        chat.handle_sent(line.receipt.expect("`ping` is set"));
+                    });
                 }
                 Event::Ping { token } => chat.handle_pong(&token),
                 _ => {}
@@ -242,6 +247,12 @@ fn suspended_bot_does_not_repeat_a_reminder() {
 #[test]
 fn bot_without_a_link_yet_does_not_store_a_note_again() {
     replay(include_str!("slow_start.json"));
+}
+
+/// The bot replies to a command between a note and its confirmation, and stops soon afterwards.
+#[test]
+fn reply_does_not_delay_the_confirmation_of_a_note() {
+    replay(include_str!("reply.json"));
 }
 
 #[test]
