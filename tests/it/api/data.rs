@@ -395,3 +395,21 @@ fn renewal_is_no_revision() {
         .map(|revision| revision.entry.unwrap().value);
     assert_eq!(Vec::from_iter(values), [json("new"), json("old")]);
 }
+
+#[test]
+fn session_before_a_write_confirms_nothing_although_the_clock_has_not_advanced() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.ok(BOB, put("tea", json("hot")));
+    assert_eq!(hosts.ok(BOB, api::ReplicateData::new(5_000)), []);
+    let confirmed_at = hosts.net.now();
+
+    hosts.net.set_blocked(at(BOB), at(ANN), true);
+    hosts.ok(BOB, put("tea", json("cold")));
+    assert_eq!(hosts.net.now(), confirmed_at);
+    let replication = hosts.send(BOB, api::ReplicateData::new(5_000));
+    let departure = hosts.send(BOB, api::Leave::new());
+
+    let unconfirmed = api::Response::ReplicateData(vec![named(ANN)]);
+    assert_eq!(hosts.wait(BOB, replication), Ok(unconfirmed));
+    assert_eq!(hosts.failure(BOB, departure), Some(Unavailable));
+}

@@ -20,7 +20,10 @@ use crate::time::{Instant, Now};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Holding {
     pub(crate) at: Instant,
-    /// Only the sessions and queries that begin at this time or later can confirm the entries.
+    /// Only sessions with a greater number can confirm the entries. A time would not do, because a
+    /// session and a later write can fall on one reading of the host's clock.
+    session: u64,
+    /// Only the queries that are sent at this time or later can confirm the entries.
     since: Instant,
     /// The latest date among the entries.
     newest: EntryVersion,
@@ -39,6 +42,7 @@ impl Replica {
     pub(crate) fn holding(&self, now: Instant) -> Holding {
         Holding {
             at: now,
+            session: self.neighbours.latest_session(),
             since: now,
             newest: self.store.newest(),
         }
@@ -54,6 +58,7 @@ impl Replica {
         // A session converges without the entries that the neighbour would refuse. It must
         // not count once their date has come, either.
         if self.withholds_entries(now) || !self.has_neighbours() {
+            holding.session = self.neighbours.latest_session();
             holding.since = now.instant + Duration::from_millis(1);
             let members = self.policy().members.iter().copied();
             return Confirmations {
@@ -68,7 +73,7 @@ impl Replica {
         let busy = self.session.as_ref().map(SyncSession::link);
         let missing = self
             .neighbours
-            .replicate(now.instant, holding.since, &matching, busy);
+            .replicate(now.instant, holding.session, &matching, busy);
 
         // Queries are rate-limited, so send none whose as-of date would be too early.
         if !missing.is_empty() && self.watermark.as_of(now.wall) >= holding.newest {
@@ -92,7 +97,7 @@ impl Replica {
     /// Returns `true` if every neighbour has been offered all of `holding`. Whatever is sent after
     /// that is newer, or has been refused before.
     pub(crate) fn has_offered(&self, holding: Holding) -> bool {
-        self.neighbours.have_all_completed(holding.since)
+        self.neighbours.have_all_completed(holding.session)
     }
 
     /// Returns the bytes that this bot has sent or received to make its replica equal to a
