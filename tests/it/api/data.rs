@@ -406,9 +406,29 @@ fn session_before_a_write_confirms_nothing_although_the_clock_has_not_advanced()
     hosts.net.set_blocked(at(BOB), at(ANN), true);
     hosts.ok(BOB, put("tea", json("cold")));
     assert_eq!(hosts.net.now(), confirmed_at);
+    assert_that_nobody_confirms_bobs_data(&mut hosts);
+}
+
+#[test]
+fn query_before_a_request_confirms_nothing_although_the_clock_has_not_advanced() {
+    let mut hosts = Hosts::with_bob_as(InvitedRole::Learner);
+    hosts.run(60 * SECOND);
+    hosts.ok(BOB, put("tea", json("hot")));
+    hosts.run(5 * SECOND);
+    let queried_at = hosts.net.now();
+    hosts.ok(BOB, api::CompareData::new());
+
+    // Ann has not stored the value yet, and Bob does not notice her crash.
+    hosts.net.partition(&[&[at(ANN)]]);
+    hosts.crash(ANN);
+    assert_eq!(hosts.net.now(), queried_at);
+    assert_that_nobody_confirms_bobs_data(&mut hosts);
+}
+
+#[track_caller]
+fn assert_that_nobody_confirms_bobs_data(hosts: &mut Hosts) {
     let replication = hosts.send(BOB, api::ReplicateData::new(5_000));
     let departure = hosts.send(BOB, api::Leave::new());
-
     let unconfirmed = api::Response::ReplicateData(vec![named(ANN)]);
     assert_eq!(hosts.wait(BOB, replication), Ok(unconfirmed));
     assert_eq!(hosts.failure(BOB, departure), Some(Unavailable));

@@ -6,7 +6,6 @@
 //! he has all that she had at 12:00:00.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::Replica;
 use super::message::DataMessage;
@@ -20,11 +19,10 @@ use crate::time::{Instant, Now};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Holding {
     pub(crate) at: Instant,
-    /// Only sessions with a greater number can confirm the entries. A time would not do, because a
-    /// session and a later write can fall on one reading of the host's clock.
+    /// Only sessions and queries with greater numbers can confirm the entries. Times would not do,
+    /// because earlier ones can fall on the same reading of the host's clock.
     session: u64,
-    /// Only the queries that are sent at this time or later can confirm the entries.
-    since: Instant,
+    query: u64,
     /// The latest date among the entries.
     newest: EntryVersion,
 }
@@ -43,7 +41,7 @@ impl Replica {
         Holding {
             at: now,
             session: self.neighbours.latest_session(),
-            since: now,
+            query: self.round.latest_query(),
             newest: self.store.newest(),
         }
     }
@@ -59,7 +57,7 @@ impl Replica {
         // not count once their date has come, either.
         if self.withholds_entries(now) || !self.has_neighbours() {
             holding.session = self.neighbours.latest_session();
-            holding.since = now.instant + Duration::from_millis(1);
+            holding.query = self.round.latest_query();
             let members = self.policy().members.iter().copied();
             return Confirmations {
                 confirmed: Vec::new(),
@@ -69,7 +67,7 @@ impl Replica {
 
         // An earlier root proves nothing, because its sender may have crashed before storing it.
         let root_at = |as_of| self.store.root_at(as_of);
-        let matching = self.round.matching(holding.since, holding.newest, root_at);
+        let matching = self.round.matching(holding.query, holding.newest, root_at);
         let busy = self.session.as_ref().map(SyncSession::link);
         let missing = self
             .neighbours
