@@ -416,7 +416,8 @@ fn query_before_a_request_confirms_nothing_although_the_clock_has_not_advanced()
     hosts.ok(BOB, put("tea", json("hot")));
     hosts.run(5 * SECOND);
     let queried_at = hosts.net.now();
-    hosts.ok(BOB, api::CompareData::new());
+    assert_eq!(hosts.ok(BOB, api::CompareData::new()), [named(ANN)]);
+    assert_eq!(hosts.ok(BOB, api::CompareData::new()), []);
 
     // Ann has not stored the value yet, and Bob does not notice her crash.
     hosts.net.partition(&[&[at(ANN)]]);
