@@ -17,7 +17,6 @@ use super::index::{EntrySlot, QuotaUsage, into_value_path};
 use super::persist::Row;
 use super::{ChangeCause, EntryStore, Removal};
 use crate::identity::BotId;
-use crate::protocol::data::TreeKey;
 
 /// Number of entries, and of changes, that one step handles.
 pub(super) const EXCLUSION_STEP_ENTRIES: usize = 2_048;
@@ -50,61 +49,58 @@ impl EntryStore {
             return;
         }
 
-        // Each structure is visited in its own order, which is several times faster than removing
-        // the entries one by one. An excluded entry must be in no root, not even an earlier one.
-        excluded.sort_unstable();
-        for (tree_key, _) in &excluded {
-            self.tree.remove(tree_key);
-        }
-        self.log.truncate();
-
-        let slots: Vec<EntrySlot> = excluded.into_iter().map(|(_, slot)| slot).collect();
-        for signed in self.index.without_value(&slots) {
+        for signed in self.index.without_value(&excluded) {
             self.begin_change(&signed);
         }
-        let removed = self.index.remove_all(&slots);
+        let Backlog {
+            entries, changes, ..
+        } = &mut self.backlog;
+        changes.append(&mut self.pending_changes);
 
         // Any other entry is itself the earlier value of its key, which saves looking that up.
         let now = self.index.clock();
-        let (changes, mut entries): (Vec<_>, Vec<_>) = (removed.into_iter())
-            .map(|(path, stored)| {
-                let change = PendingChange::Value(Some(stored.signed.clone()));
-                let entry = (stored.row, RetiredEntry::new(stored, now));
-                ((into_value_path(path), change), entry)
-            })
-            .unzip();
-
-        // The values that were noted above or before take precedence.
-        let mut changes = BTreeMap::from_iter(changes);
-        changes.append(&mut self.pending_changes);
-        changes.append(&mut self.backlog.changes);
-        self.backlog.changes = changes;
-
+        let first = entries.len();
+        entries.reserve(excluded.len());
+        let tree_keys = self.index.remove_all(&excluded, |path, stored| {
+            let earlier = || PendingChange::Value(Some(stored.signed.clone()));
+            changes.entry(into_value_path(path)).or_insert_with(earlier);
+            entries.push_back((stored.row, RetiredEntry::new(stored, now)));
+        });
         // Adjacent rows share the pages of a database.
-        entries.sort_unstable_by_key(|(row, _)| *row);
-        self.backlog.entries.extend(entries);
+        entries.make_contiguous()[first..].sort_unstable_by_key(|(row, _)| *row);
+
+        // An excluded entry must be in no root, not even an earlier one.
+        for tree_key in &tree_keys {
+            self.tree.remove(tree_key);
+        }
+        self.log.truncate();
     }
 
-    /// Returns the tree keys and slots of the entries of `author` that the policy does not admit,
-    /// apart from its marker.
-    fn inadmissible_entries(&self, author: &BotId) -> Vec<(TreeKey, EntrySlot)> {
+    /// Returns the slots of the entries of `author` that the policy does not admit, apart from its
+    /// marker.
+    fn inadmissible_entries(&self, author: &BotId) -> Vec<EntrySlot> {
         let limit = self.author_limit();
-        if self.policy.may_write(author) && !self.index.total_usage(author).exceeds(limit) {
+        let is_over_limit = self.index.total_usage(author).exceeds(limit);
+        if self.policy.may_write(author) && !is_over_limit {
             return Vec::new();
         }
 
-        // Of the authorised entries, the newest stay, as many as fit.
+        // Of the authorised entries, the newest stay, as many as fit. If all fit, they can be read
+        // in the order of their slots, in which they lie next to each other in memory.
+        let mut slots: Vec<EntrySlot> = self.index.slots_of(author).rev().collect();
+        if !is_over_limit {
+            slots.sort_unstable();
+        }
         let mut usage = QuotaUsage::default();
-        let is_inadmissible = |(_, slot): &(TreeKey, EntrySlot)| {
+        slots.retain(|slot| {
             let signed = self.index.signed(*slot);
             if self.policy.authorise(signed).is_err() {
                 return true;
             }
             usage = usage + QuotaUsage::of(signed);
             usage.exceeds(limit)
-        };
-        let newest_first = self.index.slots_of(author).rev();
-        newest_first.filter(is_inadmissible).collect()
+        });
+        slots
     }
 
     /// Returns the running time until the next step, or `None` if the backlog is empty.
