@@ -20,8 +20,9 @@ use crate::identity::BotId;
 
 /// Number of entries, and of changes, that one step handles.
 pub(super) const EXCLUSION_STEP_ENTRIES: usize = 2_048;
-/// Running time from the start of one step to the next.
-const STEP_INTERVAL: Duration = Duration::from_millis(12);
+/// Running time from the start of one step to the next. It must be well above what a step takes,
+/// or else each call into the node finds another step due.
+const STEP_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Default)]
 pub(super) struct Backlog {
