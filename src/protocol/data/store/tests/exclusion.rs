@@ -46,6 +46,28 @@ fn flood_leaves_the_tree_at_once_and_is_stored_and_reported_in_steps() {
 }
 
 #[test]
+fn voided_shard_leaves_the_total_of_its_counter() {
+    let mut store = store(1);
+    receive(&mut store, 3, 0, KARMA, "a", shard(7, 1));
+    receive(&mut store, 4, 0, KARMA, "a", shard(7, 10));
+    store.set_policy(T0, removal());
+    assert_eq!(
+        Vec::from_iter(store.scan_counters(KARMA, "", None)),
+        [("a", 1)]
+    );
+}
+
+#[test]
+fn voided_value_uncovers_the_one_that_it_overwrote() {
+    let mut store = store(1);
+    receive(&mut store, 3, 0, TOPICS, "a", some_inline("older"));
+    receive(&mut store, 4, 1, TOPICS, "a", some_inline("flood"));
+    store.set_policy(T0, removal());
+    assert_eq!(store.count(TOPICS, ""), 1);
+    assert_eq!(text(store.get(T0, TOPICS, None, "a")).unwrap(), "older");
+}
+
+#[test]
 fn most_voided_entries_go_straight_into_pages() {
     let (mut store, ..) = voiding();
     assert!(writes_to(&mut store, "data/history/entry/") <= 256);
