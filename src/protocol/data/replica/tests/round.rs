@@ -219,6 +219,13 @@ fn confirmation_of_a_member_lasts_fifteen_seconds() {
     assert_eq!(unconfirmed(15_000), [1, 2, 3, 4, 5].map(id));
 }
 
+#[test]
+fn member_outside_the_sample_is_unconfirmed_until_another_has_confirmed() {
+    let round = round_with(&[OTHER]);
+    let unconfirmed = round.unconfirmed(at(0), (1..=3).map(id), |_, bot| *bot != id(3), |_| ROOT);
+    assert_eq!(unconfirmed, [1, 2, 3].map(id));
+}
+
 fn candidate(member: u8, aborted_sessions: u32) -> SyncCandidate {
     SyncCandidate {
         link: LinkId(member.into()),
