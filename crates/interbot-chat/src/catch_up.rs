@@ -1,4 +1,5 @@
-//! What a bot must know before it imports. Every interface asks here.
+//! Decides whether a bot has the other members' data. An import fails if it does not get it in time,
+//! whereas a [session](crate::Chat::catch_up) then goes ahead.
 //!
 //! An import skips the keys that exist, but a bot cannot skip a key that only another member has.
 //! Suppose that Ann's bot has the key `rust`, and is off while Bob's imports it:
@@ -8,6 +9,7 @@
 //!
 //! A reader cannot write, so nothing waits for one.
 
+use std::fmt;
 use std::time::Duration;
 
 use interbot::UnixMillis;
@@ -18,7 +20,7 @@ use interbot::client::Requester;
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for a bot that has just asked the members about its data to ask again, after 10.5 s.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(12);
-const POLL_INTERVAL_MS: u64 = 200;
+pub(crate) const POLL_INTERVAL_MS: u64 = 200;
 
 /// Whose data a bot must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,7 +107,7 @@ pub async fn dating(
     timeout: Duration,
     on_wait: impl FnMut(&str),
 ) -> Result<Dating, Error> {
-    let writers = other_writers(bot).await?;
+    let writers = Progress::read(bot).await?.writers;
     let are_all_online = writers.iter().all(|it| it.presence == Presence::Online);
     let timeout = match are_all_online {
         true => timeout.min(CONFIRMATION_WAIT),
@@ -133,51 +135,131 @@ pub async fn obstacle(
     bot: &impl Requester,
     requirement: Requirement,
 ) -> Result<Option<String>, Error> {
-    let status = bot.request(api::GetStatus::new()).await?;
-    let because = |cause: &str| Ok(Some(format!("this bot has not caught up: {cause}")));
-    if !status.is_member {
-        return because("it is not a member");
-    }
-    if status.is_outdated() {
-        return because("it needs an upgrade of interbot");
+    let mut progress = Progress::read(bot).await?;
+    let confirmations = match requirement {
+        Requirement::Synchronised => Confirmations::None,
+        Requirement::AllWriters => {
+            progress.compare_data(bot).await?;
+            Confirmations::AllWriters
+        }
+    };
+    Ok(progress.obstacle(confirmations).map(|it| it.to_string()))
+}
+
+/// Who must have confirmed a bot's data within the last seconds.
+#[derive(Clone, Copy)]
+pub(crate) enum Confirmations {
+    None,
+    AnyMember,
+    AllWriters,
+}
+
+/// How far a bot has come in getting the other members' data.
+pub(crate) struct Progress {
+    pub(crate) status: api::Status,
+    /// The other members that can write.
+    writers: Vec<Member>,
+    /// The members that have not confirmed the bot's data, or `None` if none was asked.
+    unconfirmed: Option<Vec<api::NamedBot>>,
+}
+
+impl Progress {
+    pub(crate) async fn read(bot: &impl Requester) -> Result<Self, Error> {
+        let status = bot.request(api::GetStatus::new()).await?;
+        let mut writers = bot.request(api::ListMembers::new()).await?;
+        writers.retain(|it| it.id != status.bot.id && it.status != Some(MemberStatus::Reader));
+        Ok(Self {
+            status,
+            writers,
+            unconfirmed: None,
+        })
     }
 
-    let mut writers = other_writers(bot).await?;
-    let phase = status.data.phase;
-    if writers.is_empty() && (status.members == 1 || phase == SyncPhase::NoPeers) {
-        // A restored bot may only seem to be the only one that writes.
-        return match status.paused {
-            Some(_) => because("it has paused, which `interbot doctor` explains"),
-            None => Ok(None),
-        };
-    }
-
-    if requirement == Requirement::AllWriters {
+    /// Collects the members' confirmations, and asks for the missing ones.
+    pub(crate) async fn compare_data(&mut self, bot: &impl Requester) -> Result<(), Error> {
         // A confirmation counts for some seconds, in which this bot must get that member's writes.
         // Without a link it gets none.
-        if phase != SyncPhase::NoPeers {
-            let unconfirmed = bot.request(api::CompareData::new()).await?;
-            writers.retain(|writer| unconfirmed.iter().any(|it| it.id == writer.id));
+        let has_link = self.status.data.phase != SyncPhase::NoPeers;
+        if self.status.is_member && has_link && !self.writers.is_empty() {
+            self.unconfirmed = Some(bot.request(api::CompareData::new()).await?);
+
+            // The comparison can start a download.
+            self.status = bot.request(api::GetStatus::new()).await?;
         }
-        if !writers.is_empty() {
-            let names = Vec::from_iter(writers.iter().map(label)).join(", ");
-            return because(&format!("it has no confirmation of its data from {names}"));
+        Ok(())
+    }
+
+    /// Returns the reason why the bot may lack data, if there is one.
+    pub(crate) fn obstacle(&self, needed: Confirmations) -> Option<Obstacle> {
+        let status = &self.status;
+        if !status.is_member {
+            return Some(Obstacle::NotAMember);
+        }
+        if status.is_outdated() {
+            return Some(Obstacle::Outdated);
+        }
+
+        let phase = status.data.phase;
+        if self.writers.is_empty() && (status.members == 1 || phase == SyncPhase::NoPeers) {
+            // A restored bot may only seem to be the only one that writes.
+            return status.paused.is_some().then_some(Obstacle::Paused);
+        }
+
+        let awaited = self.awaited_writers(needed);
+        if !awaited.is_empty() {
+            let names = awaited.into_iter().map(label).collect();
+            return Some(Obstacle::Unconfirmed(names));
+        }
+
+        // One stale member can confirm this bot while it is still fetching from another.
+        match phase {
+            SyncPhase::Synchronised => None,
+            SyncPhase::NoPeers => Some(Obstacle::NoPeers),
+            _ => Some(Obstacle::Synchronising),
         }
     }
 
-    match phase {
-        SyncPhase::Synchronised => Ok(None),
-        SyncPhase::NoPeers => because("it cannot reach another member"),
-        _ => because("it is still synchronising"),
+    /// Returns the writers from which a confirmation is still `needed`.
+    fn awaited_writers(&self, needed: Confirmations) -> Vec<&Member> {
+        let writers = self.writers.iter();
+        let others = self.status.members.saturating_sub(1);
+        match (needed, &self.unconfirmed) {
+            (Confirmations::None, _) => Vec::new(),
+            (Confirmations::AnyMember, Some(list)) if (list.len() as u64) < others => Vec::new(),
+            (_, Some(list)) => writers
+                .filter(|writer| list.iter().any(|it| it.id == writer.id))
+                .collect(),
+            (_, None) => writers.collect(),
+        }
     }
 }
 
-/// Returns the other members that can write.
-async fn other_writers(bot: &impl Requester) -> Result<Vec<Member>, Error> {
-    let local = bot.request(api::GetStatus::new()).await?.bot.id;
-    let mut members = bot.request(api::ListMembers::new()).await?;
-    members.retain(|it| it.id != local && it.status != Some(MemberStatus::Reader));
-    Ok(members)
+/// Why a bot may lack data.
+pub(crate) enum Obstacle {
+    NotAMember,
+    Outdated,
+    Paused,
+    /// Has the labels of the members.
+    Unconfirmed(Vec<String>),
+    NoPeers,
+    Synchronising,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self {
+            Self::NotAMember => "it is not a member",
+            Self::Outdated => "it needs an upgrade of interbot",
+            Self::Paused => "it has paused, which `interbot doctor` explains",
+            Self::Unconfirmed(names) => &format!(
+                "it has no confirmation of its data from {}",
+                names.join(", ")
+            ),
+            Self::NoPeers => "it cannot reach another member",
+            Self::Synchronising => "it is still synchronising",
+        };
+        write!(f, "this bot has not caught up: {cause}")
+    }
 }
 
 fn label(member: &Member) -> String {

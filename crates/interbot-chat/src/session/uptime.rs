@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
-use interbot::api::{self, Error, Member, MemberStatus, SyncPhase};
+use interbot::api::{self, Error, SyncPhase};
 
 use super::Chat;
+use crate::catch_up::{Confirmations, Obstacle, POLL_INTERVAL_MS, Progress};
 
 /// For this long after a start or a sleep, a bot waits for all members that can write.
 const RETURN_PERIOD: Duration = Duration::from_secs(60);
@@ -20,7 +21,6 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A wait in vain also counts for a call that follows within this time, so a burst waits only once.
 const BURST_GAP: Duration = Duration::from_secs(60);
-const COMPARISON_INTERVAL: Duration = Duration::from_millis(200);
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// A longer time between two ticks means that the host has slept.
 const MAX_TICK_GAP: Duration = Duration::from_secs(15);
@@ -58,10 +58,11 @@ impl Chat {
     /// itself.
     ///
     /// In the first minute after the session has started or the host has slept, this waits until
-    /// all members that can write have confirmed this bot's data. After that minute one
-    /// confirmation suffices, and a bot without a link needs none. If its neighbours give none, it
-    /// goes ahead after 10 seconds, or after a minute while it is downloading. Calls that follow
-    /// within a minute of each other do not repeat that wait. In a session that was opened without
+    /// all members that can write have confirmed this bot's data. A restored bot that knows of none
+    /// waits too, because they may have joined after its backup. After that minute one confirmation
+    /// suffices, and a bot without a link needs none. If its neighbours give none, it goes ahead
+    /// after 10 seconds, or after a minute while it is downloading. Calls that follow within a
+    /// minute of each other do not repeat that wait. In a session that was opened without
     /// [`Config::ping`](crate::Config::ping), the first call counts as its start.
     ///
     /// # Errors
@@ -70,34 +71,36 @@ impl Chat {
     pub async fn catch_up(&self) -> Result<(), Error> {
         self.watch_uptime();
         let bot = self.bot();
-        let mut others = bot.members().await?;
-        others.retain(|member| member.id != bot.id());
-        let can_write = |member: &&Member| member.status != Some(MemberStatus::Reader);
-        let writers: Vec<_> = others.iter().filter(can_write).map(|it| it.id).collect();
-        if writers.is_empty() {
-            return Ok(());
-        }
-
-        bot.ready().await?;
         let started_at = self.now().await?;
         loop {
-            let unconfirmed = bot.request(api::CompareData::new()).await?;
-            let status = bot.status().await?;
-            // One stale member can confirm this bot while it is still fetching from another.
-            let is_synchronised = status.data.phase == SyncPhase::Synchronised;
-            let timeout = match status.data.phase {
-                SyncPhase::Fetching => DOWNLOAD_TIMEOUT,
-                _ => CONFIRMATION_TIMEOUT,
-            };
+            let mut progress = Progress::read(bot).await?;
+            progress.compare_data(bot).await?;
 
             // A sleep during this loop starts the period anew.
             let now = self.now().await?;
             let period_end = self.state().uptime.tick(now) + RETURN_PERIOD;
-            let is_up_to_date = if now < period_end {
-                is_synchronised && unconfirmed.iter().all(|it| !writers.contains(&it.id))
-            } else {
-                (is_synchronised && unconfirmed.len() < others.len())
-                    || status.data.phase == SyncPhase::NoPeers
+            let is_returning = now < period_end;
+            let needed = match is_returning {
+                true => Confirmations::AllWriters,
+                false => Confirmations::AnyMember,
+            };
+
+            let phase = progress.status.data.phase;
+            let is_up_to_date = match progress.obstacle(needed) {
+                None => true,
+                // An admission or a first download can outlast the timeouts. A former member fails.
+                Some(_) if !progress.status.is_ready => {
+                    bot.ready().await?;
+                    continue;
+                }
+                // A bot that is alone waits only for the members that find it in its first minute.
+                Some(Obstacle::Paused) => !is_returning,
+                Some(_) => !is_returning && phase == SyncPhase::NoPeers,
+            };
+
+            let timeout = match phase {
+                SyncPhase::Fetching => DOWNLOAD_TIMEOUT,
+                _ => CONFIRMATION_TIMEOUT,
             };
             let has_waited = self.state().uptime.vain_wait.is_some_and(|wait| {
                 wait.timeout >= timeout
@@ -112,7 +115,7 @@ impl Chat {
                 self.state().uptime.vain_wait = (!is_up_to_date).then_some(wait);
                 return Ok(());
             }
-            bot.sleep(COMPARISON_INTERVAL).await?;
+            bot.request(api::Sleep::new(POLL_INTERVAL_MS)).await?;
         }
     }
 
