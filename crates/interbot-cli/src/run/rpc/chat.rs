@@ -606,7 +606,8 @@ parameters! {
         channel: Channel,
     }
 
-    /// Reports that the bot has left a channel or was disconnected from it.
+    /// Reports that the bot has left a channel or was kicked from it. The other bots then give its
+    /// answers there that do not count as delivered yet.
     ChatLeaveChannel in session {
         /// The name of the channel.
         channel: String,
