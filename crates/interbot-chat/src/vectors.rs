@@ -23,6 +23,8 @@ const CHANNEL: &str = "#Tea[\\~]Ä";
 const GROUP: &str = "chat tea[net] #tea{|^}Ä";
 /// A key for `say_once`, which is used exactly as given.
 const ITEM: &str = "Feed Ä/1";
+/// A plugin's announcement that has a link.
+const LINK: &str = "\x02News:\x02 https://tea.example/1";
 /// Replaces the times of writing, which depend on the simulation.
 const TIME: u64 = 1_700_000_000_000;
 /// When the bans that expire do so, in Unix milliseconds: in 2096, long after the simulation ends.
@@ -247,6 +249,7 @@ async fn write_samples(community: &Community) {
     let (chat, bot) = (&community.chat, community.chat.bot());
 
     assert_eq!(chat.say_once(CHANNEL, ITEM, "news").await, Ok(true));
+    chat.handle_output(Output::new(1, CHANNEL, LINK));
 
     // Common factoids: a locked one, an alias that finds it only by case folding, and a forgotten
     // one.
@@ -310,6 +313,7 @@ async fn stored_entries(bot: &Bot) -> Value {
         "chat-ban-exemptions",
         "chat-nicks",
         "chat-said",
+        "chat-links",
     ] {
         let scan = match name {
             "chat-facts" | "chat-said" => bot.map::<Value>(name).scan(""),
@@ -356,6 +360,7 @@ async fn store_entries(community: &Community, all: &Value) {
         "chat-karma",
         "chat-nicks",
         "chat-said",
+        "chat-links",
         "chat-bans",
         "chat-ban-exemptions",
     ] {
@@ -407,6 +412,16 @@ async fn read_samples(community: &Community) {
 
     assert_eq!(chat.say_once(CHANNEL, ITEM, "news").await, Ok(true));
     assert!(!community.said.lock().unwrap().concat().contains("news"));
+
+    // The line is skipped, so the session's own marker does not say that it was said.
+    chat.handle_output(Output::new(1, CHANNEL, LINK));
+    community.settle().await;
+    let subject = format!("{GROUP}\noutput News: https://tea.example/1");
+    let markers = bot.per_author::<String>("chat-links");
+    let markers = markers.get_all(&blake3::hash(subject.as_bytes()).to_hex()[..32]);
+    let markers = markers.collect_valid().await.unwrap();
+    let own = markers.iter().find(|it| it.author.id == bot.id());
+    assert_eq!(own.unwrap().value, "produced");
 
     // The first sender has the nickname that the peer has recorded, so it counts as a bot, and only
     // Bob gets an answer. U+200B marks the session's own lines.

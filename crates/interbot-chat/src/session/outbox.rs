@@ -254,7 +254,10 @@ impl State {
             && let Some(Event::Say(line)) = &mut event
         {
             let claims = std::mem::take(&mut self.outbox.sending);
-            line.receipt = Some(self.delivery.track(Source::Session, &line.target, claims));
+            let receipt = self
+                .delivery
+                .track(Source::Session, &line.target, claims, None);
+            line.receipt = Some(receipt);
         }
         event.map_or(Next::Idle, Next::Event)
     }
