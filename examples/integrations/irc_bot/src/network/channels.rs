@@ -97,12 +97,6 @@ impl Network<'_> {
                     channel.has_complete_ban_list = this.settings.bans == BanMode::Apply;
                 })
             }
-            (
-                Response::ERR_CANNOTSENDTOCHAN
-                | Response::ERR_NOTONCHANNEL
-                | Response::ERR_NOCHANMODES,
-                [_, name, ..],
-            ) => chat.handle_refusal(name),
             (Response::ERR_BANLISTFULL, [_, name, rest @ ..]) => {
                 // Some servers name the mode instead of the mask.
                 let mask = rest

@@ -20,6 +20,10 @@ use owners::Owners;
 const DEFAULT_NETWORK: &str = "irc";
 /// The line of a `WHOIS` reply that names the user's account. `irc_proto` has no name for it.
 const RPL_WHOISACCOUNT: &str = "330";
+/// The numerics with which servers refuse a line to a channel or a user.
+const REFUSALS: [u16; 13] = [
+    401, 403, 404, 415, 439, 442, 477, 486, 489, 494, 531, 707, 716,
+];
 
 /// The bot's view of one IRC network.
 pub struct Network<'a> {
@@ -147,6 +151,9 @@ impl<'a> Network<'a> {
                 }
             }
             _ => {}
+        }
+        if let Some(target) = refused_target(&message.command) {
+            chat.handle_refusal(target);
         }
         if let Err(error) = chat.configure(self.config()) {
             log(&error.to_string());
@@ -301,6 +308,18 @@ fn account(message: &Message) -> Option<&str> {
         .flatten()
         .find(|tag| tag.0 == "account")?;
     tag.1.as_deref()
+}
+
+/// Returns the channel or nickname to which the server has refused a line.
+fn refused_target(command: &Command) -> Option<&str> {
+    let (numeric, arguments) = match command {
+        Command::Response(response, arguments) => (*response as u16, arguments),
+        Command::Raw(name, arguments) => (name.parse().ok()?, arguments),
+        _ => return None,
+    };
+    let target = arguments.get(1).filter(|_| REFUSALS.contains(&numeric))?;
+    // ngIRCd's 486 has no argument for the nickname, but ends its text with it.
+    target.rsplit(' ').next()
 }
 
 fn say(line: Line) -> Command {
