@@ -16,6 +16,7 @@ recipe = {"asyncio": asyncio, "Awaitable": Awaitable, "Callable": Callable, "Cha
 exec(re.findall("```python\n(.*?)```", (EXAMPLES / "PORTING.md").read_text(), re.DOTALL)[0], recipe)
 
 nick, port, data_dir, address, feed = sys.argv[1:]
+echoed = asyncio.Event()
 
 
 async def fetch():
@@ -28,7 +29,9 @@ async def write_lines(chat, send):
             await chat.handle_sent(event.receipt)
             send(f"PRIVMSG {event.target} :{event.text}")
         elif isinstance(event, PingChatEvent):
-            send(f"PING :{event.token}")
+            if not echoed.is_set():
+                send(f"PING :{event.token}")
+            send(f"NAMES {event.token}")
 
 
 async def read_lines(chat, reader, send):
@@ -45,6 +48,9 @@ async def read_lines(chat, reader, send):
                 await chat.handle_join(text)
             case ["PONG", _]:
                 await chat.handle_pong(text)
+            case ["366", _, token] if token.startswith("interbot-"):
+                echoed.set()
+                await chat.handle_pong(token)
             case ["404", _, channel]:
                 print("refused", flush=True)
                 await chat.handle_refusal(channel)

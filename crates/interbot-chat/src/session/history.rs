@@ -57,7 +57,8 @@ impl Chat {
         }
     }
 
-    /// Reports the last argument of a `PONG`. It is ignored unless it is from an [`Event::Ping`].
+    /// Reports the token in a reply to `NAMES`, or the last argument of a `PONG`. It is ignored
+    /// unless it is from an [`Event::Ping`].
     pub fn handle_pong(&self, token: &str) {
         let number = token.strip_prefix(TOKEN_PREFIX).map(str::parse);
         if let Some(Ok(number)) = number {

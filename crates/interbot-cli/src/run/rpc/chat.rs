@@ -565,9 +565,10 @@ parameters! {
         channel: String,
     }
 
-    /// Reports a `PONG` of the IRC server. It is ignored unless it answers a `ping` event.
+    /// Reports the IRC server's reply to `NAMES` or `PING`. It is ignored unless it answers a `ping`
+    /// event.
     ChatHandlePong in session {
-        /// The last argument of `PONG`.
+        /// The token in the numeric 366, or the last argument of `PONG`.
         token: String,
     }
 

@@ -41,6 +41,8 @@ pub struct Network<'a> {
     /// The channels that have refused the bot since it has connected or logged in.
     refused_channels: BTreeSet<String>,
     owners: Owners,
+    /// Whether the server has ever repeated a token in its reply to `NAMES`.
+    has_echoed: bool,
 }
 
 impl<'a> Network<'a> {
@@ -64,6 +66,7 @@ impl<'a> Network<'a> {
             channels: BTreeMap::new(),
             refused_channels: BTreeSet::new(),
             owners: Owners::default(),
+            has_echoed: false,
         }
     }
 
@@ -91,7 +94,13 @@ impl<'a> Network<'a> {
                 let receipt = line.receipt;
                 self.connection.send_with_receipt(say(line), receipt);
             }
-            Event::Ping { token } => self.connection.send(Command::PING(token, None)),
+            Event::Ping { token } => {
+                // A bouncer answers a `PING` itself, even without a server. Twitch has no `NAMES`.
+                if !self.has_echoed {
+                    self.connection.send(Command::PING(token.clone(), None));
+                }
+                self.connection.send(Command::NAMES(Some(token), None));
+            }
             Event::NotifyOwners { text } => {
                 log(&text);
                 self.owners.notify(self.connection, text);
@@ -138,7 +147,9 @@ impl<'a> Network<'a> {
             }
             Command::PONG(first, second) => chat.handle_pong(second.as_ref().unwrap_or(first)),
             Command::ERROR(_) => chat.handle_disconnection(),
-            Command::Response(response, arguments) => self.handle_response(*response, arguments),
+            Command::Response(response, arguments) => {
+                self.handle_response(chat, *response, arguments)
+            }
             Command::Raw(code, arguments) if code == RPL_WHOISACCOUNT => {
                 let mapping = self.config.case_mapping;
                 if let [_, nick, account, _] = &arguments[..]
@@ -181,12 +192,18 @@ impl<'a> Network<'a> {
         }
     }
 
-    fn handle_response(&mut self, response: Response, arguments: &[String]) {
+    fn handle_response(&mut self, chat: &Chat, response: Response, arguments: &[String]) {
         match (response, arguments) {
             (Response::RPL_WELCOME, [nick, ..]) => {
+                // A second welcome means that a bouncer has reconnected.
+                chat.handle_disconnection();
                 (self.config.nick, self.config.hostmask) = (nick.clone(), None);
                 self.refused_channels.clear();
                 log(&format!("Connected to IRC as {nick}."));
+            }
+            (Response::RPL_ENDOFNAMES, [_, token, ..]) if token.starts_with("interbot-") => {
+                self.has_echoed = true;
+                chat.handle_pong(token);
             }
             (Response::RPL_ISUPPORT, [_, tokens @ .., _]) => {
                 for (name, value) in tokens.iter().filter_map(|token| token.split_once('=')) {
