@@ -14,7 +14,7 @@ pytestmark = pytest.mark.integrations
 
 def test_two_sopels_join_share_data_and_answer_once(testbed, server):
     readme = (INTEGRATIONS / "sopel/README.md").read_text()
-    [quotes] = re.findall("```python\n(.*?)```", readme, re.DOTALL)
+    quotes, _ = re.findall("```python\n(.*?)```", readme, re.DOTALL)
     for name in ("sop", "elp"):
         testbed.write(name, "plugins/quotes.py", quotes)
         server.sopel(name)
