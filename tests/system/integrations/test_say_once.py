@@ -1,12 +1,14 @@
 """A feed and reminders on a real IRC server."""
 
+import re
+import subprocess
 import sys
 import time
 from pathlib import Path
 
 import pytest
 
-from testbed import until
+from testbed import ROOT, until
 
 from .deployment import QUIET_PERIOD
 from .irc import CHANNEL
@@ -50,6 +52,14 @@ def test_each_line_arrives_once_with_one_member_off_and_one_bot_muted(testbed, s
         ann.say(CHANNEL, f"!remind 3 tea {number}")
         ann.expect(contains=f"item {number}")
         ann.expect(contains=f"ann: tea {number}")
+
+    [script] = re.findall(
+        "```sh\n(jq .*?)```", (ROOT / "examples/PORTING.md").read_text(), re.DOTALL
+    )
+    script = script.replace("interbot -d state", f"$INTERBOT_PROGRAM -d {testbed.data_dir('mute')}")
+    due["Build 17 has passed."] = time.monotonic()
+    subprocess.run(script.replace("libera", "teanet"), shell=True, check=True)
+    ann.expect(contains="Build 17")
     time.sleep(QUIET_PERIOD)
 
     lines = [line for line in ann.find(command="PRIVMSG") if "Noted" not in line.text]

@@ -25,7 +25,7 @@ from interbot.types import (
 
 PLUGINS = Path(__file__).resolve().parents[4] / "examples/plugins"
 PORTING = (PLUGINS.parent / "PORTING.md").read_text(encoding="utf-8")
-FEED, TAKE_ONCE, RATE_LIMIT = re.findall("```python\n(.*?)```", PORTING, re.DOTALL)
+FEED, FEED_VARIANTS, TAKE_ONCE, RATE_LIMIT = re.findall("```python\n(.*?)```", PORTING, re.DOTALL)
 NOTES = runpy.run_path(str(PLUGINS / "notes.py"))
 LIMITS = ChatLimits(line_interval_ms=0, ban_threshold=1)
 
@@ -139,6 +139,20 @@ class TwoBots(BotTest):
         self.assertEqual(await self.next_lines(2), ["tea", "milk"])
         items.append(("3", "toast"))
         self.assertEqual(await self.next_lines(1), ["toast"])
+
+    async def test_feed_recipe_skips_old_items_and_speaks_under_a_hold(self) -> None:
+        items = [("1", "tea")]
+        await self.chats[0].configure(ping=True)
+        await recipe(FEED_VARIANTS, "skip_old_items")(self.chats[0], items)
+
+        await self.join()
+        items.append(("2", "milk"))
+        fetches = [AsyncMock(return_value=items) for _ in self.bots]
+        announce = recipe(FEED + FEED_VARIANTS, "announce_with_one_voice")
+        for arguments in zip(self.bots, self.chats, fetches, strict=True):
+            self.addCleanup(asyncio.create_task(announce(*arguments)).cancel)
+        self.assertEqual(await self.next_lines(1), ["milk"])
+        self.assertEqual(sum(fetch.called for fetch in fetches), 1)
 
     async def test_feed_recipe_outlasts_a_failed_fetch_and_an_item_that_is_not_said(self) -> None:
         chat = AsyncMock(**{"say_once.return_value": False})
