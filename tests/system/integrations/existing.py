@@ -6,6 +6,7 @@ import statistics
 import textwrap
 import threading
 import time
+import urllib.parse
 
 from testbed import until
 
@@ -105,7 +106,8 @@ def serve_site(testbed, items=()):
 
     class Site(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            feed = "".join(f"<item><title>{it}</title><guid>{it}</guid></item>" for it in items)
+            item = "<item><title>{}</title><link>http://tea.example/{}</link></item>"
+            feed = "".join(item.format(it, urllib.parse.quote(it)) for it in items)
             feed = f'<rss version="2.0"><channel>{feed}</channel></rss>'
             page = "<html><head><title>All about tea</title></head></html>"
             if self.path == "/slow":

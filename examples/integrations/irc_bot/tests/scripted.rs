@@ -278,6 +278,20 @@ fn refused_channel_is_reported_and_joined_after_the_login() {
 }
 
 #[test]
+fn ping_is_left_out_once_the_server_has_answered_names() {
+    let bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    assert_eq!(server.expect("NAMES"), "NAMES interbot-1");
+    server.send(":server 366 teabot interbot-1 :End of NAMES");
+
+    server.send(":teabot!~teabot@bot.example JOIN #milk");
+    assert_eq!(server.expect("interbot-"), "NAMES interbot-2");
+    server.send(":eve!eve@old.example PRIVMSG #milk :history++");
+    server.send(":server 366 teabot interbot-2 :End of NAMES");
+    server.assert_answer(":eve!eve@old.example PRIVMSG #milk :tea++", "`tea`");
+}
+
+#[test]
 fn unavailable_nickname_is_replaced_and_unavailable_channel_reported() {
     let mut bot = Bot::start(OWNERS);
     let mut server = bot.accept();
