@@ -12,7 +12,8 @@
 use interbot::UnixMillis;
 use interbot::api::{Error, Json, MergeKind};
 
-use crate::facts::{CHANNEL_SEPARATOR, Fact, Key, KeyScope};
+use crate::commands::karma_key;
+use crate::facts::{CHANNEL_SEPARATOR, Fact, KeyScope};
 use crate::{bans, facts, invalid, karma};
 
 pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
@@ -38,7 +39,7 @@ pub fn kind(namespace: &str) -> Option<MergeKind> {
 /// | namespace | row |
 /// | --- | --- |
 /// | `chat-facts` | an exported factoid |
-/// | `chat-karma` | a name in any case, and its score |
+/// | `chat-karma` | a name in any case, or a mention such as `@bob`, and its score |
 /// | `chat-bans` | an exported ban, or a mask and its reason; the importing bot endorses it |
 /// | any other | anything, which is returned unchanged |
 ///
@@ -57,7 +58,7 @@ pub fn entry(
         facts::NAMESPACE => facts::exported_entry(key, value),
         karma::NAMESPACE => {
             let (scope, key) = KeyScope::split(key);
-            Ok((scope.stored(&key.parse::<Key>()?), value.clone()))
+            Ok((scope.stored(&karma_key(key)?), value.clone()))
         }
         bans::NAMESPACE => bans::imported_entry(key, value, now),
         _ => Ok((key.into(), value.clone())),

@@ -6,6 +6,7 @@ use interbot::api::{BatchEntry, Error, Json, MergeKind};
 use interbot::client::{Bot, Counter};
 
 use crate::catch_up::{DEFAULT_TIMEOUT, Requirement, catch_up};
+use crate::commands::karma_key;
 use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
 use crate::rejection::Rejection;
 
@@ -61,7 +62,7 @@ impl Karma {
     }
 
     /// Stores the scores of the names that have never had one, so a second import changes nothing.
-    /// The scores of names that differ only in case are added up.
+    /// The spellings of a name, such as `Bob`, `@bob` and `bob:`, are added up.
     ///
     /// A score that only another member has would be doubled. So this first waits up to 30 s until
     /// all members that can write have confirmed this bot's data. If two bots import the same name
@@ -90,7 +91,7 @@ impl Karma {
         let mut report = ImportReport::default();
         let mut totals = BTreeMap::<_, i64>::new();
         for (name, score) in scores {
-            match name.parse::<Key>() {
+            match karma_key(&name) {
                 Ok(key) => {
                     let total = totals.entry(self.scope.stored(&key)).or_default();
                     *total = total.saturating_add(score);

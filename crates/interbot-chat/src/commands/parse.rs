@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use interbot::api::{Choice, Error, InvitedRole};
+use unicode_normalization::UnicodeNormalization;
 
 use super::Spec;
 use crate::bans::Scope;
 use crate::facts::Key;
 use crate::invalid;
 use crate::mask::Mask;
-use crate::text::split_word;
+use crate::text::{plain, split_word};
 
 const DAY: u64 = 86_400;
 const DEFAULT_BAN_DURATION: Duration = Duration::from_secs(90 * DAY);
@@ -197,7 +198,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
 
         // Karma.
         ("karma", []) => Ok(Command::Karma(None)),
-        ("karma", _) => Ok(Command::Karma(Some(key(mentioned(text).unwrap_or(text))?))),
+        ("karma", _) => Ok(Command::Karma(Some(karma_key(text)?))),
 
         // Bans.
         ("bans", _) => Ok(Command::Bans(text.into())),
@@ -276,13 +277,19 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
         None if name.contains(char::is_whitespace) => return None,
         None => name,
     };
-    let name = mentioned(name).unwrap_or(name);
     if !name.contains(char::is_alphanumeric) {
         return None;
     }
 
-    let key = name.parse().ok()?;
+    let key = karma_key(name).ok()?;
     Some(Command::AddKarma { key, amount })
+}
+
+/// Returns the key of the score of `name`. Imports use it too, so that `karma NAME` finds a row.
+pub(crate) fn karma_key(name: &str) -> Result<Key, Error> {
+    // A file can have formatting or combining accents, which would hide a mention.
+    let name: String = plain(name).nfc().collect();
+    key(mentioned(&name).unwrap_or(&name))
 }
 
 /// Returns the user in a mention such as `@bob`, or in a completed nickname such as `bob:` or

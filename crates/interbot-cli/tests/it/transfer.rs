@@ -189,8 +189,11 @@ fn wrong_or_oversized_file_is_refused_in_little_memory() {
 #[test]
 fn karma_of_two_spellings_is_added_up_once() {
     let bot = TestBot::create("ann");
-    bot.write("karma.json", r#"{"Bob": 2, "tea": 1, "bob": 640}"#);
-    for expected in [[2, 1, 0], [0, 3, 0]] {
+    bot.write(
+        "karma.json",
+        r#"{"Bob": 2, "tea": 1, "@bob": 600, "bob:": 40}"#,
+    );
+    for expected in [[2, 2, 0], [0, 4, 0]] {
         let report = bot.json("import chat-karma karma.json");
         assert_eq!(counts(&report), json!(expected));
         assert_eq!(bot.run("get chat-karma bob"), "642\n");
@@ -200,6 +203,27 @@ fn karma_of_two_spellings_is_added_up_once() {
     bot.write("karma.csv", "key,value\nEVE,many\nEve,-3\neve,10\neve,10\n");
     bot.fails("import chat-karma karma.csv", 2, "2 entries were not");
     assert_eq!(bot.run("get chat-karma eve"), "7\n");
+}
+
+#[test]
+fn every_import_of_karma_uses_the_keys_of_the_chat() {
+    let bot = TestBot::create("ann");
+    for (name, key) in [
+        (" Kim, ", "kim"),
+        ("\u{2}@joe\u{2}", "joe"),
+        ("@Zoe\u{308}", "zoë"),
+        ("\"a = b\"", "a = b"),
+        ("@bob:tea.org", "@bob:tea.org"),
+        ("@types/node", "@types/node"),
+    ] {
+        bot.write("karma.json", json!({ name: 5 }).to_string());
+        bot.run("import chat-karma karma.json");
+        let params = json!({ "channel": "#tea", "scores": [{ "name": name, "score": 7 }] });
+        bot.run(&format!("rpc chat.import_karma '{params}'"));
+
+        let totals = ["", "#tea  "].map(|it| bot.json(&format!("get chat-karma '{it}{key}'")));
+        assert_eq!(totals, [5, 7], "{name}");
+    }
 }
 
 #[test]

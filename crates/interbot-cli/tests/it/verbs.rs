@@ -50,7 +50,7 @@ fn reads_find_the_kind_of_a_namespace() {
 #[test]
 fn writes_to_the_namespaces_of_the_chat_use_its_keys() {
     let bot = TestBot::create("ann");
-    bot.fails("increment chat-karma '#Tea  Alice' 5", 0, "`#tea  alice`");
+    bot.fails("increment chat-karma '#Tea  @Alice' 5", 0, "`#tea  alice`");
     assert_eq!(bot.run("get chat-karma '#tea  alice'"), "5\n");
     bot.run(r#"put chat-facts Tea --parse '{"key": "Tea", "text": "hot"}'"#);
     assert_eq!(bot.json("get chat-facts tea")["value"]["text"], "hot");
@@ -223,6 +223,7 @@ fn mistakes_are_explained_with_their_exit_status() {
         ("put --kind counter karma rust 1", 2, "`interbot increment "),
         ("put chat-facts tea hot", 2, "`interbot import-facts "),
         ("put chat-karma troll 0", 2, "only the kind counter"),
+        ("increment chat-karma 'Dr.  Mug'", 2, "write one space"),
         ("put chat-bans troll spam", 2, "only the kind per-author"),
         ("put chat-nicks libera ann", 2, "only the chat commands"),
         ("increment chat-facts tea", 2, "only the kind map"),

@@ -782,7 +782,7 @@ parameters! {
     /// all members that can write have confirmed this bot's data. Otherwise it fails with
     /// `unavailable`, names them, and writes nothing.
     ChatImportKarma in channel {
-        /// The scores. Those of names that differ only in case are added up.
+        /// The scores. Those of one name, such as `Bob` and `@bob`, are added up.
         scores: Vec<ChatScore>,
         /// If `true`, the scores are stored without waiting for other members.
         #[serde(default)]
