@@ -87,7 +87,7 @@ fn read_cell(cell: &str, cell_type: &str) -> Result<Json> {
 }
 
 /// Ignores the case, because a spreadsheet saves `true` as `TRUE`.
-fn read_bool(cell: &str) -> Option<Json> {
+pub(super) fn read_bool(cell: &str) -> Option<Json> {
     let mut words = ["true", "false"].into_iter();
     words
         .find(|word| cell.eq_ignore_ascii_case(word))

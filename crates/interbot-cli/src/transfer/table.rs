@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use clap::Args;
 use interbot::api::Error;
 
-use super::csv::read_row;
+use super::csv::{read_bool, read_row};
 use super::records::{Cursor, Dialect, Quoting, Record};
 use super::report::Rejection;
 use super::row::{Contents, HEAD_LEN, ReadRow, head, is_field, is_name};
@@ -193,6 +193,14 @@ impl<'a> Table<'a> {
             return Ok(true);
         }
 
+        // Whatever its key and value are, a row of an export has a truth value under `own`.
+        let own = self
+            .last_exported_column()
+            .and_then(|it| record.cells.get(it));
+        if own.is_some_and(|cell| read_bool(cell).is_some()) {
+            return Ok(false);
+        }
+
         // A row can have the key `key` and the value `value`, but its other cells name no columns.
         let is_column =
             |cell: &str| is_field(cell) || is_name(cell, "type") || is_name(cell, "key_type");
@@ -292,6 +300,8 @@ mod tests {
             ("key,value,type\nkey,value,string\n", "key=value"),
             ("key,value,by\nkey,value,bob\n", "key=value"),
             ("key,value,n\nkey,value,\n", "key=value"),
+            ("EXPORT\nvalue,key,,,,,,,TRUE\n", "value=key"),
+            ("EXPORT\nvalue,key\n", "error: line 2: this header"),
             ("key,value,n\nid,key,value\n", "error: line 2: this header"),
             (
                 "key,value,by\nvalue,key,note\n",

@@ -13,6 +13,9 @@ const PIECES: [&str; 15] = [
     "\n",
 ];
 
+/// The columns of an export, and another spelling of the first two.
+const COLUMNS: &str = "key value type key_type kind expires_at written_at author own Key VALUE";
+
 /// A text that CSV does not quote, so that only the missing cells show a cut in it.
 const PLAIN: &str = "Quite hot";
 
@@ -147,6 +150,31 @@ fn with_exports(check: impl Fn(&mut Checker, &mut Random, &str, [String; 2])) {
             let export = |name| checker.bot.run(&format!("export {name} --format {format}"));
             let exports = namespaces.each_ref().map(export);
             check(&mut checker, &mut random, format, exports);
+        }
+    }
+}
+
+#[test]
+fn export_of_the_names_of_columns_gives_all_its_rows_and_no_note() {
+    let bot = TestBot::create("ann");
+    let names: Vec<_> = COLUMNS.split(' ').collect();
+    // Each name is the value of each name in one of the rounds.
+    for round in 0..names.len() {
+        let values = names.iter().cycle().skip(round).map(|name| json!(name));
+        let rows: Rows = names.iter().map(|it| it.to_string()).zip(values).collect();
+        bot.write("clean.json", json!(rows).to_string());
+        bot.run(&format!("import names{round} clean.json --format json"));
+
+        for format in ["json", "jsonl", "csv", "tsv"] {
+            let file = format!("{round}.{format}");
+            bot.run(&format!("export names{round} {file}"));
+            let report = bot.json(&format!("import {file} {file}"));
+            assert_eq!(report["notes"], json!([]), "{file}");
+
+            let copy = bot.json(&format!("export {file} --format json"));
+            let copy = copy.as_array().unwrap().iter();
+            let copy = copy.map(|row| (row["key"].as_str().unwrap().into(), row["value"].clone()));
+            assert_eq!(copy.collect::<Rows>(), rows, "{file}");
         }
     }
 }
