@@ -32,13 +32,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
     if text.trim().is_empty() {
         return Ok(Contents::default());
     }
-    let table = Table::find(text).ok_or_else(|| {
-        invalid(format_args!(
-            "no line in the first {} KiB has the columns `key` and `value`; if the file was \
-             sorted, move the header to the top",
-            HEAD_LEN >> 10
-        ))
-    })?;
+    let table = Table::find(text).ok_or_else(|| missing_header(text))?;
     let title_len = table.title_len(args.skip_title)?;
     let quoting = args.quoting.map_or_else(|| table.quoting(), Ok)?;
 
@@ -66,6 +60,18 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
         notes.push(format!("Ignored {headers}."));
     }
     Ok(Contents { rows, notes })
+}
+
+fn missing_header(text: &str) -> Error {
+    let mut message = format!(
+        "no line in the first {} KiB has the columns `key` and `value`; use these names in the \
+         header, or add a header if there is none",
+        HEAD_LEN >> 10
+    );
+    if text.len() > HEAD_LEN {
+        message += "; if it is further down, move the header to the top";
+    }
+    invalid(message)
 }
 
 /// A text, split at its header, which is the first record with the columns `key` and `value`.
@@ -326,6 +332,7 @@ mod tests {
 
         let sorted = format!("{}key,value\n", "a,1\n".repeat(HEAD_LEN));
         assert!(outcome(&sorted, args).contains("move the header to the top"));
+        assert!(!outcome("a,1\n", args).contains("move the header"));
     }
 
     #[test]

@@ -102,6 +102,8 @@ fn malformed_file_writes_nothing() {
     bot.fails("import facts rows.jsonl", 2, "line 2");
     bot.write("rows.csv", b"key,value\na,1\nb,\xff");
     bot.fails("import facts rows.csv", 2, "line 3 is not UTF-8");
+    bot.write("rows.csv", "a,1\nb,2\n");
+    bot.fails("import facts rows.csv", 2, "add a header");
     assert_eq!(bot.json("list"), json!([]));
 }
 
