@@ -10,6 +10,7 @@ use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
 use serde::Serialize;
 
+use super::records::Record;
 use super::row::{Fields, ReadRow, Row, is_name};
 use crate::error::{Result, invalid};
 use crate::kind::Kind;
@@ -44,15 +45,20 @@ fn is_cell_type(cell: &str) -> bool {
 }
 
 /// Converts the cells of a `record`. An error is one of the whole file.
-pub(super) fn read_row(names: &[Cow<'_, str>], record: &[Cow<'_, str>]) -> Result<ReadRow> {
-    if record.iter().skip(names.len()).any(|cell| !cell.is_empty()) {
+pub(super) fn read_row(names: &[Cow<'_, str>], record: &Record<'_>) -> Result<ReadRow> {
+    if record
+        .cells
+        .iter()
+        .skip(names.len())
+        .any(|cell| !cell.is_empty())
+    {
         return Err(invalid("the row has more cells than the header"));
     }
     let cells = || {
         names
             .iter()
             .map(|it| &**it)
-            .zip(record.iter().map(|it| &**it))
+            .zip(record.cells.iter().map(|it| &**it))
     };
     // A column such as `Type` may be the owner's, so it counts only if it names one of our types.
     let type_in = |column| {
@@ -62,9 +68,10 @@ pub(super) fn read_row(names: &[Cow<'_, str>], record: &[Cow<'_, str>]) -> Resul
     };
 
     let mut fields = Vec::new();
-    for (name, cell) in cells() {
+    for (index, (name, cell)) in cells().enumerate() {
         let value = match cell.trim() {
             _ if is_name(name, "key") => read_cell(cell, type_in("key_type"))?,
+            _ if is_name(name, "value") && record.nulls.contains(&index) => Json::from_raw("null"),
             _ if is_name(name, "value") => read_cell(cell, type_in("type"))?,
             "" => continue,
             word if is_name(name, "kind") => Json::encode(&word.to_lowercase())?,

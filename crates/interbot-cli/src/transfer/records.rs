@@ -9,6 +9,9 @@ use clap::ValueEnum;
 
 use crate::error::{Result, invalid};
 
+/// A cell without a value in [`Quoting::Backslash`], as PostgreSQL and MySQL write it.
+pub(super) const NULL: &str = r"\N";
+
 /// How a file writes a cell that contains a delimiter or a line break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Quoting {
@@ -32,6 +35,8 @@ pub(super) struct Record<'a> {
     /// The number of its first line.
     pub(super) line: usize,
     pub(super) cells: Vec<Cow<'a, str>>,
+    /// The indices of the cells that are [`NULL`]. Their text is empty.
+    pub(super) nulls: Vec<usize>,
     pub(super) has_line_break: bool,
 }
 
@@ -95,11 +100,15 @@ impl Dialect {
     pub(super) fn record<'a>(self, cursor: &mut Cursor<'a>) -> Result<Record<'a>> {
         let line = cursor.line;
         let mut cells = Vec::new();
+        let mut nulls = Vec::new();
         loop {
             let (cell, rest) = self
                 .split_cell(cursor.text)
                 .map_err(|error| error.context(format_args!("line {}", cursor.line)))?;
-            cells.push(cell);
+            if cell.is_none() {
+                nulls.push(cells.len());
+            }
+            cells.push(cell.unwrap_or_default());
 
             if let Some(next_cell) = rest.strip_prefix(self.delimiter) {
                 cursor.advance_to(next_cell);
@@ -110,20 +119,21 @@ impl Dialect {
             return Ok(Record {
                 line,
                 cells,
+                nulls,
                 has_line_break: !line_break.is_empty(),
             });
         }
     }
 
-    /// Returns the first cell of `text`, and the rest from the end of that cell on.
-    fn split_cell(self, text: &str) -> Result<(Cow<'_, str>, &str)> {
+    /// Returns the first cell of `text` unless it is a null, and the rest from the end of that cell.
+    fn split_cell(self, text: &str) -> Result<(Option<Cow<'_, str>>, &str)> {
         let ends = [self.delimiter, '\r', '\n'];
         let is_padding = |it: char| self.is_padded && it.is_whitespace() && !ends.contains(&it);
         let text = text.trim_start_matches(is_padding);
 
         if self.quoting == Quoting::Csv && text.starts_with('"') {
             return split_quoted(text)
-                .map(|(cell, rest)| (cell.into(), rest.trim_start_matches(is_padding)))
+                .map(|(cell, rest)| (Some(cell.into()), rest.trim_start_matches(is_padding)))
                 .filter(|(_, rest)| rest.is_empty() || rest.starts_with(ends))
                 .ok_or_else(|| {
                     invalid("a cell starts with a quotation mark, but does not end with one")
@@ -133,8 +143,9 @@ impl Dialect {
         let (cell, rest) = text.split_at(text.find(ends).unwrap_or(text.len()));
         let cell = cell.trim_end_matches(is_padding);
         match self.quoting {
-            Quoting::Backslash => Ok((unescape(cell)?.into(), rest)),
-            Quoting::Csv | Quoting::None => Ok((cell.into(), rest)),
+            Quoting::Backslash if cell == NULL => Ok((None, rest)),
+            Quoting::Backslash => Ok((Some(unescape(cell)?.into()), rest)),
+            Quoting::Csv | Quoting::None => Ok((Some(cell.into()), rest)),
         }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use interbot::api::Error;
 
 use super::csv::{read_bool, read_row};
-use super::records::{Cursor, Dialect, Quoting, Record};
+use super::records::{Cursor, Dialect, NULL, Quoting, Record};
 use super::report::Rejection;
 use super::row::{Contents, HEAD_LEN, ReadRow, head, is_field, is_name};
 use crate::error::{Result, invalid};
@@ -46,7 +46,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
         } else if table.can_be_fragment(&record) {
             rows.push(table.reject_fragment(&record));
         } else {
-            rows.push(read_row(&table.names, &record.cells).map_err(in_line)?);
+            rows.push(read_row(&table.names, &record).map_err(in_line)?);
         }
     }
 
@@ -171,8 +171,9 @@ impl<'a> Table<'a> {
             return Ok(Quoting::Csv);
         }
 
-        let is_ambiguous =
-            |cell: &str| cell.starts_with('"') || ESCAPES.iter().any(|it| cell.contains(it));
+        let is_ambiguous = |cell: &str| {
+            cell.starts_with('"') || cell == NULL || ESCAPES.iter().any(|it| cell.contains(it))
+        };
         for record in self.dialect.with_quoting(Quoting::None).records(self.below) {
             let Record { line, cells, .. } = record?;
             if cells.iter().any(|cell| is_ambiguous(cell)) {
@@ -182,7 +183,7 @@ impl<'a> Table<'a> {
                 .with_hint(
                     "add `--quoting none` to keep all characters, as for `sqlite3 -tabs`, \
                      `--quoting csv` for a spreadsheet's file, or `--quoting backslash` for the \
-                     output of `jq @tsv`",
+                     output of `jq @tsv`, PostgreSQL or MySQL",
                 ));
             }
         }
@@ -268,7 +269,10 @@ mod tests {
     /// Describes the rows and the notes, or returns the error with its hint.
     fn outcome(text: &str, args: TableArgs) -> String {
         let describe = |row: ReadRow| match row {
-            Ok(row) => format!("{}={}", row.key, row.value.decode::<String>().unwrap()),
+            Ok(row) => match row.value.decode::<Option<String>>().unwrap() {
+                Some(text) => format!("{}={text}", row.key),
+                None => format!("{} is null", row.key),
+            },
             Err(rejection) => format!("rejected {}", rejection.key),
         };
         match read(text, args) {
@@ -355,6 +359,7 @@ mod tests {
     fn tsv_with_one_reading_needs_no_option() {
         assert_outcomes(&[
             ("key\tvalue\na\t5\" \\o/\n", "a=5\" \\o/"),
+            ("key\tvalue\na\tDOMAIN\\Nick\n", "a=DOMAIN\\Nick"),
             ("\"key\"\t\"value\"\n\"a\"\t\"\\n\"\n", "a=\\n"),
             ("key\tvalue\tkey_type\town\na\t\"1\"\t\tTRUE\n", "a=1"),
         ]);
@@ -373,7 +378,9 @@ mod tests {
             ("a\t\"Roses\nare red\"\n", "none", "error: line 3"),
             ("a\tC:\\new\n", "none", "a=C:\\new"),
             ("a\t\"x\" \\\\\\t\\n\n", "backslash", "a=\"x\" \\\t\n"),
-            ("a\t1\\n2\nb\t\\N\n", "backslash", "error: line 3"),
+            ("a\t1\\n2\nb\tDOMAIN\\Nick\n", "backslash", "error: line 3"),
+            ("a\t\\N\nb\t\\\\N\nc\t\n", "backslash", "a is null|b=\\N|c="),
+            ("a\t\\N\n", "none", "a=\\N"),
         ] {
             let text = format!("key\tvalue\n{rows}");
             let mut args = TableArgs::default();

@@ -110,7 +110,7 @@ fn malformed_file_writes_nothing() {
 #[test]
 fn refusal_of_a_file_names_the_option_that_reads_it() {
     let bot = TestBot::create("ann");
-    let cases: [(_, &[u8], _); 5] = [
+    let cases: [(_, &[u8], _); 6] = [
         (
             "import a a.csv",
             b"key,value\na,\x80",
@@ -120,6 +120,11 @@ fn refusal_of_a_file_names_the_option_that_reads_it() {
         ("import c c.csv", br#"{"c": 1}"#, "--format json"),
         ("import-facts d.txt", br#"{"d": "a => b"}"#, "--format json"),
         ("import-facts e.csv", b"e => f", "--format infobot"),
+        (
+            "import f f.tsv",
+            b"key\tvalue\texpires_at\nf\t\\N\t\\N\n",
+            "--quoting backslash",
+        ),
     ];
     for (line, contents, option) in cases {
         bot.write(line.rsplit(' ').next().unwrap(), contents);
@@ -127,6 +132,7 @@ fn refusal_of_a_file_names_the_option_that_reads_it() {
         assert_eq!(bot.json(&format!("{line} {option}"))["written"], 1);
     }
     assert_eq!(bot.run("get a a"), "€\n");
+    assert_eq!(bot.json("export f --format json"), json!({ "f": null }));
 }
 
 #[test]
