@@ -1,6 +1,6 @@
 //! The outcome of an import.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 
 use interbot::api::{BatchReport, Error, ErrorKind};
 use interbot::data::MAX_VALUE_LEN;
@@ -12,6 +12,8 @@ use crate::session::Session;
 
 /// Maximum number of rejected entries that the report for people lists.
 const MAX_LISTED: usize = 20;
+/// Maximum number of lines that a note or an error lists.
+const MAX_LINES: usize = 10;
 
 #[derive(Default, Serialize)]
 pub(super) struct Report {
@@ -32,6 +34,34 @@ pub(super) struct Report {
 pub(super) struct Rejection {
     pub(super) key: String,
     pub(super) error: Error,
+}
+
+/// Lines of a file, of which the first are listed, as in `lines 2, 3 and 40 more`.
+#[derive(Default)]
+pub(super) struct Lines {
+    pub(super) count: u64,
+    listed: Vec<String>,
+}
+
+impl Lines {
+    /// Adds a line. `place` starts with its number.
+    pub(super) fn push(&mut self, place: impl fmt::Display) {
+        self.count += 1;
+        if self.listed.len() < MAX_LINES {
+            self.listed.push(place.to_string());
+        }
+    }
+}
+
+impl fmt::Display for Lines {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let places = self.listed.join(", ");
+        match self.count - self.listed.len() as u64 {
+            _ if self.count == 1 => write!(f, "line {places}"),
+            0 => write!(f, "lines {places}"),
+            more => write!(f, "lines {places} and {more} more"),
+        }
+    }
 }
 
 pub(super) fn repeated_key() -> Error {

@@ -10,7 +10,7 @@ use interbot::api::Error;
 
 use super::csv::{read_bool, read_row};
 use super::records::{Cursor, Dialect, NULL, Quoting, Record};
-use super::report::Rejection;
+use super::report::{Lines, Rejection};
 use super::row::{Contents, HEAD_LEN, ReadRow, head, is_field, is_name};
 use crate::error::{Result, invalid};
 use crate::output::count;
@@ -38,6 +38,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
 
     let mut rows = Vec::new();
     let mut repeated_headers = 0;
+    let mut short = Lines::default();
     for record in table.dialect.with_quoting(quoting).records(table.below) {
         let record = record?;
         let in_line = |error: Error| invalid(error.context(format!("line {}", record.line)));
@@ -46,6 +47,9 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
         } else if table.can_be_fragment(&record) {
             rows.push(table.reject_fragment(&record));
         } else {
+            if record.cells.len() < table.names.len() {
+                short.push(record.line);
+            }
             rows.push(read_row(&table.names, &record).map_err(in_line)?);
         }
     }
@@ -58,6 +62,12 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
     if repeated_headers > 0 {
         let headers = count(repeated_headers, "repeated header", "repeated headers");
         notes.push(format!("Ignored {headers}."));
+    }
+    if short.count > 0 {
+        let rows = count(short.count, "row has", "rows have");
+        notes.push(format!(
+            "{rows} fewer cells than the header; check that no line break has split a row: {short}."
+        ));
     }
     Ok(Contents { rows, notes })
 }
@@ -341,16 +351,22 @@ mod tests {
 
     #[test]
     fn short_row_is_rejected_if_it_can_be_a_fragment() {
+        let note = "fewer cells than the header; check that no line break has split a row";
+        let one = format!("1 row has {note}: line 2.");
+        let both = &format!("a=1|b=2|2 rows have {note}: lines 2, 3.");
         assert_outcomes(&[
-            ("key,value,note\na,1\nb,2\n", "a=1|b=2"),
-            ("key,value,note\na,1\nb,2", "a=1|rejected b"),
+            ("key,value,note\na,1\nb,2\n", both),
+            ("key,value,note\na,1\nb,2", &format!("a=1|rejected b|{one}")),
             ("key,value\na,1", "a=1"),
             ("EXPORT\na,ho", "rejected a"),
             ("EXPORT\na,ho\n", "rejected a"),
             ("EXPORT\na,ho\nb,2,,,,,,,\n", "rejected a|b=2"),
             ("EXPORT\na,1\r\nb,2\r\n", "rejected a|rejected b"),
-            ("key,value,key_type,own,note\na,1,,true\n", "a=1"),
-            ("key\tvalue\tauthor\na\t1\nb\t2\n", "a=1|b=2"),
+            (
+                "key,value,key_type,own,note\na,1,,true\n",
+                &format!("a=1|{one}"),
+            ),
+            ("key\tvalue\tauthor\na\t1\nb\t2\n", both),
             ("key\tvalue\na\tone\ntwo\n", "error: line 3"),
         ]);
     }

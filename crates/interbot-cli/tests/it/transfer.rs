@@ -1,5 +1,7 @@
 //! `import` and `export`.
 
+use std::assert_matches;
+
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -133,6 +135,40 @@ fn refusal_of_a_file_names_the_option_that_reads_it() {
     }
     assert_eq!(bot.run("get a a"), "€\n");
     assert_eq!(bot.json("export f --format json"), json!({ "f": null }));
+}
+
+#[test]
+fn report_names_what_is_ignored_or_has_a_second_reading() {
+    let bot = TestBot::create("ann");
+    let typed: String = (0..12).map(|n| format!("{n},x\n")).collect();
+    let typed = format!("key,value,by\n{typed}");
+    // Each file has one note with this end, or none.
+    let cases: &[(_, &[u8], _)] = &[
+        (
+            "a.tsv",
+            b"key\tvalue\tby\na\tone\ntwo\tjoe\n",
+            Some("lines 2, 3."),
+        ),
+        ("a.csv", typed.as_bytes(), Some("10, 11 and 2 more.")),
+        ("a.csv", b"key,value,by\na,x,\n", None),
+    ];
+    for (arguments, contents, end) in cases {
+        bot.write(arguments.split(' ').next().unwrap(), contents);
+        let import = format!("import-facts {arguments} --dry-run");
+        let notes = bot.json(&import)["notes"].take();
+        let notes: Vec<String> = serde_json::from_value(notes).unwrap();
+        match end {
+            Some(end) => assert_matches!(&notes[..], [note] if note.ends_with(end), "{end}"),
+            None => assert_matches!(&notes[..], []),
+        }
+
+        let text = bot.run(&import);
+        assert_eq!(
+            text.split(char::is_control).count(),
+            notes.len() + 2,
+            "{text}"
+        );
+    }
 }
 
 #[test]
