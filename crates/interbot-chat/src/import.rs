@@ -75,6 +75,9 @@ pub struct Factpack {
     pub rejected: Vec<Rejection>,
     /// The number of lines that are comments.
     pub comments: u64,
+    /// The line number and key of each of the `facts` that has a second reading: its key contains a
+    /// separator, ends with `=`, or starts like a comment with `#` and a blank.
+    pub ambiguous: Vec<(u64, String)>,
 }
 
 /// Reads an infobot factpack, which has one `KEY => TEXT` per line.
@@ -98,13 +101,25 @@ pub fn infobot(file: &[u8]) -> Factpack {
         let line = line.trim_start_matches('\u{feff}').trim();
 
         match split_factoid(line) {
-            Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
+            Some((key, text)) => {
+                let key = key.trim();
+                if key.contains("=>") || key.ends_with('=') || is_like_comment(key) {
+                    pack.ambiguous.push((number, key.into()));
+                }
+                pack.facts.push(Fact::new(key, text.trim(), ""));
+            }
             None if line.is_empty() => {}
             None if line.starts_with('#') => pack.comments += 1,
             None => pack.rejected.push(rejection("expected `KEY => TEXT`")),
         }
     }
     pack
+}
+
+/// The key `#tea` is a channel, whereas `# tea` may be a line that was commented out.
+fn is_like_comment(key: &str) -> bool {
+    key.strip_prefix('#')
+        .is_some_and(|rest| rest.starts_with(char::is_whitespace))
 }
 
 /// Splits a line at its first separator. Unless a tab is beside that, one between blanks takes

@@ -7,15 +7,12 @@ use encoding_rs::{Encoding, UTF_8};
 use interbot::api::Error;
 
 use super::format::Format;
-use super::report::Report;
+use super::report::{Lines, Report};
 use super::row::{Row, head};
 use super::table::TableArgs;
 use crate::error::{Result, invalid};
 use crate::files::{MAX_FILE_LEN, decode, read_bytes};
 use crate::output::count;
-
-/// Maximum number of lines that an error of the encoding lists.
-const MAX_LISTED: usize = 10;
 
 #[derive(Args)]
 pub(super) struct SourceArgs {
@@ -34,7 +31,7 @@ fn parse_encoding(label: &str) -> std::result::Result<&'static Encoding, &'stati
 }
 
 impl SourceArgs {
-    pub(super) fn read(&self) -> Result<String> {
+    pub(super) fn read(&self, report: &mut Report) -> Result<String> {
         let bytes = read_bytes(&self.file, MAX_FILE_LEN)?;
         if bytes.starts_with(b"SQLite format 3\0") {
             return Err(
@@ -43,7 +40,22 @@ impl SourceArgs {
                 ),
             );
         }
-        into_text(bytes, self.encoding).map_err(|error| self.refuse(error))
+
+        // The option applies to all lines, also to those of a mixed file that did not need it.
+        let encoding = self.encoding;
+        if encoding != UTF_8
+            && encoding.is_ascii_compatible()
+            && Encoding::for_bom(&bytes).is_none()
+        {
+            let (valid, _) = lines_beyond_ascii(&bytes);
+            if valid.count > 0 {
+                let lines = count(valid.count, "line is", "lines are");
+                report.note(format!(
+                    "{lines} also valid UTF-8, which --encoding may have garbled: {valid}."
+                ));
+            }
+        }
+        into_text(bytes, encoding).map_err(|error| self.refuse(error))
     }
 
     /// Returns the valid rows of the file's `text`, and reports its other lines.
@@ -117,37 +129,35 @@ fn into_text(mut bytes: Vec<u8>, chosen: &'static Encoding) -> Result<String> {
     String::from_utf8(bytes).map_err(|error| not_utf8(error.as_bytes(), mark_len > 0))
 }
 
+/// Returns the lines that are UTF-8 but not ASCII, and those that are not UTF-8.
+///
+/// A line in GBK or Shift-JIS has valid sequences by chance, but is rarely valid as a whole.
+fn lines_beyond_ascii(bytes: &[u8]) -> (Lines, Lines) {
+    let mut valid = Lines::default();
+    let mut others = Lines::default();
+    let line_end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
+    for (line, number) in bytes.split(|byte| *byte == line_end).zip(1_u64..) {
+        match str::from_utf8(line) {
+            Ok(line) if line.is_ascii() => {}
+            Ok(_) => valid.push(number),
+            Err(_) => others.push(number),
+        }
+    }
+    (valid, others)
+}
+
 /// Names the lines that are not UTF-8, and advises another encoding unless that would garble most
 /// of the others.
 fn not_utf8(bytes: &[u8], has_mark: bool) -> Error {
-    let mut listed = Vec::new();
-    let mut invalid_lines = 0;
-    // A line in GBK or Shift-JIS has valid sequences by chance, but is rarely valid as a whole.
-    let mut valid_lines = 0;
-    let line_end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
-    for (line, number) in bytes.split(|byte| *byte == line_end).zip(1_u64..) {
-        if str::from_utf8(line).is_ok() {
-            valid_lines += u64::from(!line.is_ascii());
-            continue;
-        }
-        invalid_lines += 1;
-        if listed.len() < MAX_LISTED {
-            listed.push(number.to_string());
-        }
-    }
-
-    let numbers = listed.join(", ");
-    let mut message = match invalid_lines - listed.len() as u64 {
-        _ if invalid_lines == 1 => format!("line {numbers} is not UTF-8"),
-        0 => format!("lines {numbers} are not UTF-8"),
-        more => format!("lines {numbers} and {more} more are not UTF-8"),
-    };
-    if valid_lines > 0 {
-        let others = count(valid_lines, "other line", "other lines");
+    let (valid, damaged) = lines_beyond_ascii(bytes);
+    let verb = if damaged.count == 1 { "is" } else { "are" };
+    let mut message = format!("{damaged} {verb} not UTF-8");
+    if valid.count > 0 {
+        let others = count(valid.count, "other line", "other lines");
         message += &format!(", unlike {others} beyond ASCII");
     }
 
-    let hint = if has_mark || valid_lines >= invalid_lines {
+    let hint = if has_mark || valid.count >= damaged.count {
         "the file is mixed or damaged; correct what is not UTF-8, because --encoding applies to \
          all of a file"
     } else {

@@ -151,6 +151,22 @@ fn report_names_what_is_ignored_or_has_a_second_reading() {
         ),
         ("a.csv", typed.as_bytes(), Some("10, 11 and 2 more.")),
         ("a.csv", b"key,value,by\na,x,\n", None),
+        ("a", b"a => b\n# tea => gone\n", Some("line 2 (`# tea`).")),
+        ("a", b"f=> x => y\n", Some("line 1 (`f=> x`).")),
+        ("a", b"milk ==> cold\n", Some("line 1 (`milk =`).")),
+        ("a", b"#tea => x => y\na=b => c\n", None),
+        (
+            "a --encoding latin1",
+            b"a => \xe9\nb => \xe2\x88\x9e\nc => d\n",
+            Some("garbled: line 2."),
+        ),
+        ("a --encoding latin1", b"a => \xe9 \xe2\x88\x9e\n", None),
+        (
+            "a --encoding latin1",
+            b"\xef\xbb\xbfa => \xe2\x88\x9e\n",
+            None,
+        ),
+        ("a --encoding utf-16le", b"a\0=\0>\0\xc3\xa9", None),
     ];
     for (arguments, contents, end) in cases {
         bot.write(arguments.split(' ').next().unwrap(), contents);
