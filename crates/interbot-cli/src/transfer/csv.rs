@@ -11,7 +11,7 @@ use interbot::{BotId, UnixMillis};
 use serde::Serialize;
 
 use super::records::Record;
-use super::row::{Fields, ReadRow, Row, is_name};
+use super::row::{Fields, ParsedRow, Row, is_field, is_name};
 use crate::error::{Result, invalid};
 use crate::kind::Kind;
 use crate::output::{escape_json, is_unsafe};
@@ -45,7 +45,7 @@ fn is_cell_type(cell: &str) -> bool {
 }
 
 /// Converts the cells of a `record`. An error is one of the whole file.
-pub(super) fn read_row(names: &[Cow<'_, str>], record: &Record<'_>) -> Result<ReadRow> {
+pub(super) fn read_row(names: &[Cow<'_, str>], record: &Record<'_>) -> Result<ParsedRow> {
     if record
         .cells
         .iter()
@@ -61,25 +61,37 @@ pub(super) fn read_row(names: &[Cow<'_, str>], record: &Record<'_>) -> Result<Re
             .zip(record.cells.iter().map(|it| &**it))
     };
     // A column such as `Type` may be the owner's, so it counts only if it names one of our types.
+    let is_type = |name: &str, cell: &str, column: &str| {
+        name == column || (is_name(name, column) && is_cell_type(cell))
+    };
     let type_in = |column| {
         cells()
-            .find(|&(name, cell)| name == column || (is_name(name, column) && is_cell_type(cell)))
+            .find(|(name, cell)| is_type(name, cell, column))
             .map_or("", |it| it.1)
     };
 
     let mut fields = Vec::new();
+    let mut ignored = Vec::new();
     for (index, (name, cell)) in cells().enumerate() {
         let value = match cell.trim() {
             _ if is_name(name, "key") => read_cell(cell, type_in("key_type"))?,
             _ if is_name(name, "value") && record.nulls.contains(&index) => Json::from_raw("null"),
             _ if is_name(name, "value") => read_cell(cell, type_in("type"))?,
             "" => continue,
+            _ if !is_field(name) => {
+                if name.trim().is_empty() {
+                    ignored.push(format!("column {}", index + 1));
+                } else if !is_type(name, cell, "type") && !is_type(name, cell, "key_type") {
+                    ignored.push(name.into());
+                }
+                continue;
+            }
             word if is_name(name, "kind") => Json::encode(&word.to_lowercase())?,
             word => read_bool(word).map_or_else(|| Json::encode(word), Ok)?,
         };
         fields.push((name.into(), Ok(value)));
     }
-    Fields(fields).to_row()
+    Fields(fields).parse(ignored)
 }
 
 fn read_cell(cell: &str, cell_type: &str) -> Result<Json> {

@@ -1,5 +1,7 @@
 //! The outcome of an import.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use interbot::api::{BatchReport, Error, ErrorKind};
@@ -10,7 +12,7 @@ use crate::error::{Result, invalid};
 use crate::output::{complete_error, count, escape};
 use crate::session::Session;
 
-/// Maximum number of rejected entries that the report for people lists.
+/// Maximum number of rejected entries, or of ignored fields, that the report for people lists.
 const MAX_LISTED: usize = 20;
 /// Maximum number of lines that a note or an error lists.
 const MAX_LINES: usize = 10;
@@ -115,6 +117,23 @@ impl Report {
     /// Adds a sentence for the owner.
     pub(super) fn note(&mut self, message: String) {
         self.notes.push(message);
+    }
+
+    /// Names the ignored fields with their numbers of rows, the most frequent first.
+    pub(super) fn note_ignored(&mut self, fields: &BTreeMap<String, u64>) {
+        let mut fields = Vec::from_iter(fields);
+        fields.sort_by_key(|(_, rows)| Reverse(**rows));
+
+        let mut listed = Vec::new();
+        for (name, rows) in fields.iter().take(MAX_LISTED) {
+            listed.push(format!("`{name:.40}` in {}", count(**rows, "row", "rows")));
+        }
+        let listed = listed.join(", ");
+        match fields.len() {
+            0 => {}
+            1..=MAX_LISTED => self.note(format!("Ignored {listed}.")),
+            len => self.note(format!("Ignored {len} fields, among them {listed}.")),
+        }
     }
 
     /// Formats the report for people: the counts, the notes, and the first rejected entries.

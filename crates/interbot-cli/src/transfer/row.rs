@@ -1,12 +1,13 @@
 //! The fields of a row, which are the same in every format.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
 use interbot::api::{Error, Json};
 use interbot::data::MAX_VALUE_LEN;
 use interbot::{BotId, UnixMillis};
-use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
+use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
@@ -73,12 +74,47 @@ impl Row {
 /// A row of a file, or the reason why it alone is not imported.
 pub(super) type ReadRow = std::result::Result<Row, Rejection>;
 
+/// A row, and the names of its fields whose content is not used.
+pub(super) struct ParsedRow {
+    row: ReadRow,
+    ignored: Vec<String>,
+}
+
 /// What a file has.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) rows: Vec<ReadRow>,
     /// Sentences for the report about the lines that are no rows.
     pub(super) notes: Vec<String>,
+    /// For each ignored field, the number of rows in which it has content.
+    pub(super) ignored: BTreeMap<String, u64>,
+}
+
+impl Contents {
+    pub(super) fn push(&mut self, ParsedRow { row, mut ignored }: ParsedRow) {
+        self.rows.push(row);
+        ignored.sort_unstable();
+        ignored.dedup();
+        for name in ignored {
+            *self.ignored.entry(name).or_default() += 1;
+        }
+    }
+}
+
+/// Reads an array of rows, without keeping the ignored names of each.
+impl<'de> Visitor<'de> for Contents {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut rows: A) -> std::result::Result<Self, A::Error> {
+        while let Some(row) = rows.next_element()? {
+            self.push(row);
+        }
+        Ok(self)
+    }
 }
 
 /// Returns the lines within the first [`HEAD_LEN`] bytes of `text`, or the start of a longer line.
@@ -93,13 +129,23 @@ pub(super) fn head(text: &str) -> &str {
 
 /// Returns `true` if `spelling` means `name`, as `Expires At` and `expiresAt` mean `expires_at`.
 pub(super) fn is_name(spelling: &str, name: &str) -> bool {
-    let letters = spelling.bytes().filter(|byte| !b" \t_-".contains(byte));
+    let letters = spelling
+        .bytes()
+        .filter(|byte| !matches!(byte, b' ' | b'\t' | b'_' | b'-'));
     let letters = letters.map(|byte| byte.to_ascii_lowercase());
     letters.eq(name.bytes().filter(|byte| *byte != b'_'))
 }
 
 pub(super) fn is_field(spelling: &str) -> bool {
     FIELDS.iter().any(|name| is_name(spelling, name))
+}
+
+/// Returns `false` for `null`, and for a string, array or object that is blank.
+fn has_content(json: &[u8]) -> bool {
+    match json {
+        [b'"' | b'[' | b'{', inner @ .., _] => !inner.trim_ascii().is_empty(),
+        _ => json != b"null",
+    }
 }
 
 /// The members of a JSON object, or the cells of a row. A map would hide repeated names, and lose
@@ -120,8 +166,28 @@ impl Fields {
         self.author().is_some() || self.decode("kind") == Ok(Some(Kind::Counter))
     }
 
-    /// An error here is one of the whole file.
-    pub(super) fn to_row(&self) -> Result<ReadRow> {
+    /// Converts the fields. `ignored` names those that the caller has left out. An error here is
+    /// one of the whole file.
+    pub(super) fn parse(self, mut ignored: Vec<String>) -> Result<ParsedRow> {
+        let row = self.to_row()?;
+        for (name, value) in self.0 {
+            // The owner's own fields can have three of our names.
+            let is_used = match &row {
+                Ok(row) if is_name(&name, "author") => row.author.is_some(),
+                Ok(row) if is_name(&name, "kind") => row.kind.is_some(),
+                Ok(_) if is_name(&name, "own") => {
+                    value.as_ref().is_ok_and(|it| it.decode::<bool>().is_ok())
+                }
+                _ => is_field(&name),
+            };
+            if !is_used && value.ok().is_none_or(|it| has_content(it.as_bytes())) {
+                ignored.push(name);
+            }
+        }
+        Ok(ParsedRow { row, ignored })
+    }
+
+    fn to_row(&self) -> Result<ReadRow> {
         let missing = |name| invalid(format_args!("a row has no `{name}`"));
         let key = self.decode("key")?.ok_or_else(|| missing("key"))?;
         let value = match self.find("value")?.ok_or_else(|| missing("value"))?.clone() {
@@ -229,7 +295,8 @@ fn implausible(name: &str, UnixMillis(number): UnixMillis) -> Error {
 /// Reads a JSON object, and converts it within the parser, so that an error gets its position.
 struct ObjectVisitor<T> {
     is_wanted: fn(&str) -> bool,
-    convert: fn(Fields) -> Result<T>,
+    /// Also gets the names of the unwanted members that have content.
+    convert: fn(Fields, Vec<String>) -> Result<T>,
 }
 
 impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
@@ -241,10 +308,14 @@ impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<T, A::Error> {
         let mut fields = Vec::new();
+        let mut unwanted = Vec::new();
         while let Some(name) = members.next_key::<String>()? {
             // In a file of another kind, one member can be most of the file. It is not copied.
             let text = members.next_value::<&RawValue>()?.get();
             if !(self.is_wanted)(&name) {
+                if has_content(text.as_bytes()) {
+                    unwanted.push(name);
+                }
                 continue;
             }
             let value = match text.split_ascii_whitespace().map(str::len).sum::<usize>() {
@@ -253,7 +324,7 @@ impl<'de, T> Visitor<'de> for ObjectVisitor<T> {
             };
             fields.push((name, value));
         }
-        (self.convert)(Fields(fields)).map_err(de::Error::custom)
+        (self.convert)(Fields(fields), unwanted).map_err(de::Error::custom)
     }
 }
 
@@ -261,18 +332,16 @@ impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
         from.deserialize_map(ObjectVisitor {
             is_wanted: |_| true,
-            convert: Ok,
+            convert: |fields, _| Ok(fields),
         })
     }
 }
 
-pub(super) struct JsonRow(pub(super) ReadRow);
-
-impl<'de> Deserialize<'de> for JsonRow {
+impl<'de> Deserialize<'de> for ParsedRow {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
         from.deserialize_map(ObjectVisitor {
             is_wanted: is_field,
-            convert: |fields| fields.to_row().map(Self),
+            convert: Fields::parse,
         })
     }
 }

@@ -76,6 +76,7 @@ impl SourceArgs {
                     None => self.refuse(error.with_hint(advise_format(text, format))),
                 })?;
 
+        report.note_ignored(&contents.ignored);
         for note in contents.notes {
             report.note(note);
         }

@@ -36,7 +36,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
     let title_len = table.title_len(args.skip_title)?;
     let quoting = args.quoting.map_or_else(|| table.quoting(), Ok)?;
 
-    let mut rows = Vec::new();
+    let mut contents = Contents::default();
     let mut repeated_headers = 0;
     let mut short = Lines::default();
     for record in table.dialect.with_quoting(quoting).records(table.below) {
@@ -45,16 +45,16 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
         if table.is_header(&record).map_err(in_line)? {
             repeated_headers += 1;
         } else if table.can_be_fragment(&record) {
-            rows.push(table.reject_fragment(&record));
+            contents.rows.push(table.reject_fragment(&record));
         } else {
             if record.cells.len() < table.names.len() {
                 short.push(record.line);
             }
-            rows.push(read_row(&table.names, &record).map_err(in_line)?);
+            contents.push(read_row(&table.names, &record).map_err(in_line)?);
         }
     }
 
-    let mut notes = Vec::new();
+    let notes = &mut contents.notes;
     if title_len > 0 {
         let lines = count(title_len, "line", "lines");
         notes.push(format!("Ignored a title of {lines} above the header."));
@@ -69,7 +69,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
             "{rows} fewer cells than the header; check that no line break has split a row: {short}."
         ));
     }
-    Ok(Contents { rows, notes })
+    Ok(contents)
 }
 
 fn missing_header(text: &str) -> Error {

@@ -142,6 +142,7 @@ fn report_names_what_is_ignored_or_has_a_second_reading() {
     let bot = TestBot::create("ann");
     let typed: String = (0..12).map(|n| format!("{n},x\n")).collect();
     let typed = format!("key,value,by\n{typed}");
+    let wide = format!("key,value{}\na,x{}\n", ",".repeat(30), ",1".repeat(30));
     // Each file has one note with this end, or none.
     let cases: &[(_, &[u8], _)] = &[
         (
@@ -151,6 +152,42 @@ fn report_names_what_is_ignored_or_has_a_second_reading() {
         ),
         ("a.csv", typed.as_bytes(), Some("10, 11 and 2 more.")),
         ("a.csv", b"key,value,by\na,x,\n", None),
+        (
+            "a.csv",
+            b"key,value,by,ttl\na,x,,5\nb,x,joe,6\nc,x, ,\n",
+            Some("Ignored `ttl` in 2 rows, `by` in 1 row."),
+        ),
+        (
+            "a.csv",
+            b"key,value,,n,n\na,x,1,2,3\n",
+            Some("`column 3` in 1 row, `n` in 1 row."),
+        ),
+        (
+            "a.csv",
+            b"key,value,Type,Kind,Own,author\na,x,tea,green,yes,joe\n",
+            Some("`Kind` in 1 row, `Own` in 1 row, `Type` in 1 row, `author` in 1 row."),
+        ),
+        (
+            "a.csv",
+            b"key,value,Type,Kind,Own\na,x,String,Map,FALSE\n",
+            None,
+        ),
+        ("a.csv", wide.as_bytes(), Some("`column 29` in 1 row.")),
+        (
+            "a.jsonl",
+            br#"{"key":"a","value":"x","\u001b\n":0}"#,
+            Some("` in 1 row."),
+        ),
+        (
+            "a.json",
+            br#"[{"key":"a","value":"x","ttl":5,"a":null,"b":"","c":[ ]}]"#,
+            Some("Ignored `ttl` in 1 row."),
+        ),
+        (
+            "a.json",
+            br#"{"key":"a","value":"x","kind":"counter","n":1}"#,
+            Some("Ignored `n` in 1 row."),
+        ),
         ("a", b"a => b\n# tea => gone\n", Some("line 2 (`# tea`).")),
         ("a", b"f=> x => y\n", Some("line 1 (`f=> x`).")),
         ("a", b"milk ==> cold\n", Some("line 1 (`milk =`).")),
