@@ -384,7 +384,11 @@ async fn increment(
             i64::MAX
         ))
     })?;
-    let (key, _) = stored_entry(namespace, MergeKind::Counter, key, &Json::encode(&amount)?)?;
+    let (converted, _) = stored_entry(namespace, MergeKind::Counter, key, &Json::encode(&amount)?)?;
+
+    // A listed counter keeps its key, even if the chat would spell it differently.
+    let is_listed = client.request(api::GetCounter::new(namespace, key)).await? != 0;
+    let key = if is_listed { key.into() } else { converted };
 
     if let Some(seen) = seen {
         let total = client

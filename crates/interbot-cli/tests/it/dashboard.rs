@@ -81,7 +81,8 @@ fn entry_for_the_chat_is_normalised_or_refused() {
     let fact = json!(interbot_chat::Fact::new("Tea", "hot", "ann")).to_string();
     let facts = json!({ "type": "browse", "namespace": "chat-facts", "kind": "last_writer_wins", "prefix": "" });
     let karma =
-        json!({ "type": "increment", "namespace": "chat-karma", "key": "Tea", "amount": "2" });
+        |key| json!({ "type": "increment", "namespace": "chat-karma", "key": key, "amount": "2" });
+    bot.run(r#"rpc chat.karma '{"key": "kim:", "amount": 7}'"#);
 
     for (action, expected) in [
         (put("notes", "hot", false), "Saved Tea."),
@@ -90,7 +91,8 @@ fn entry_for_the_chat_is_normalised_or_refused() {
         (put("chat-facts", &fact, true), "tea already has a value"),
         (facts, r#""keys":["tea"]"#),
         (put("chat-karma", "2", true), "only the kind counter"),
-        (karma, "tea is now 2."),
+        (karma("Tea"), "tea is now 2."),
+        (karma("kim:"), "kim: is now 9."),
     ] {
         let (_, response) = http(&address, "POST /action", &token, &action.to_string());
         assert!(response.contains(expected), "{action}: {response}");
