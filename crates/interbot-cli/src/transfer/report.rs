@@ -114,9 +114,9 @@ impl Report {
         len
     }
 
-    /// Adds a sentence for the owner.
+    /// Adds a sentence for the owner. It stays one line, whatever it quotes from the file.
     pub(super) fn note(&mut self, message: String) {
-        self.notes.push(message);
+        self.notes.push(escape(&message));
     }
 
     /// Names the ignored fields with their numbers of rows, the most frequent first.
@@ -165,7 +165,7 @@ impl Report {
                      are dated back, and so can replace only what was dated back too.";
         }
         for note in notes {
-            let _ = write!(text, "\n{}", escape(note));
+            let _ = write!(text, "\n{note}");
         }
 
         // A key comes from the file, and may have been rejected for its length. Show only its first

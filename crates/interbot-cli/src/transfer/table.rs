@@ -39,6 +39,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
     let mut contents = Contents::default();
     let mut repeated_headers = 0;
     let mut short = Lines::default();
+    let last_name = table.names.iter().rposition(|it| !it.trim().is_empty());
     for record in table.dialect.with_quoting(quoting).records(table.below) {
         let record = record?;
         let in_line = |error: Error| invalid(error.context(format!("line {}", record.line)));
@@ -47,7 +48,7 @@ pub(super) fn read(text: &str, args: TableArgs) -> Result<Contents> {
         } else if table.can_be_fragment(&record) {
             contents.rows.push(table.reject_fragment(&record));
         } else {
-            if record.cells.len() < table.names.len() {
+            if last_name.is_some_and(|last| record.cells.len() <= last) {
                 short.push(record.line);
             }
             contents.push(read_row(&table.names, &record).map_err(in_line)?);

@@ -152,6 +152,12 @@ fn report_names_what_is_ignored_or_has_a_second_reading() {
         ),
         ("a.csv", typed.as_bytes(), Some("10, 11 and 2 more.")),
         ("a.csv", b"key,value,by\na,x,\n", None),
+        ("a.csv", b"key,value,\na,x\n", None),
+        (
+            "a.json",
+            br#"[{"key":"a","value":{"key":"a","text":"x"},"expires_at":4102444800000}]"#,
+            Some("Ignored `expires_at` in 1 row."),
+        ),
         (
             "a.csv",
             b"key,value,by,ttl\na,x,,5\nb,x,joe,6\nc,x, ,\n",
@@ -210,6 +216,7 @@ fn report_names_what_is_ignored_or_has_a_second_reading() {
         let import = format!("import-facts {arguments} --dry-run");
         let notes = bot.json(&import)["notes"].take();
         let notes: Vec<String> = serde_json::from_value(notes).unwrap();
+        assert!(!notes.concat().contains(char::is_control), "{notes:?}");
         match end {
             Some(end) => assert_matches!(&notes[..], [note] if note.ends_with(end), "{end}"),
             None => assert_matches!(&notes[..], []),
@@ -300,6 +307,12 @@ fn karma_of_two_spellings_is_added_up_once() {
     bot.write("karma.csv", "key,value\nEVE,many\nEve,-3\neve,10\neve,10\n");
     bot.fails("import chat-karma karma.csv", 2, "2 entries were not");
     assert_eq!(bot.run("get chat-karma eve"), "7\n");
+    bot.write(
+        "karma.csv",
+        "key,value,expires_at\nkim,5,\n@kim,1,4102444800000\n",
+    );
+    bot.fails("import chat-karma karma.csv", 2, "1 entry was not");
+    assert_eq!(bot.run("get chat-karma kim"), "5\n");
 }
 
 #[test]
