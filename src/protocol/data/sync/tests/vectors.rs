@@ -129,6 +129,11 @@ fn exchanges() -> Vec<Value> {
             &mut TestStore::new((0..1_000).map(numbered)),
             &compare(&mut initiator, prefix(0), 0),
         ),
+        exchange(
+            "flush request",
+            responder,
+            &SyncRequest::decode(&super::super::flush_request()).expect("request is valid"),
+        ),
     ]
 }
 
