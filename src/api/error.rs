@@ -95,8 +95,8 @@ api_types! {
         InvalidState,
         /// This bot is not a member of the community, or its application has failed.
         NotAMember,
-        /// This bot is not allowed to do that: it is a reader, has no vote, or is not on a
-        /// command's allow list.
+        /// This bot is not allowed to do that: it is a reader, is leaving, has no vote, or is not
+        /// on a command's allow list.
         PermissionDenied,
         /// Too few voters are reachable for a decision.
         NoQuorum,

@@ -128,6 +128,9 @@ api_types! {
         /// Sentences for the owner on what this bot does not sign until it has heard from other
         /// members or gets `resume`, or `None` if it waits for nothing.
         pub paused: Option<String>,
+        /// The departure because of which this bot refuses writes and claims, or `None` if there is
+        /// none.
+        pub leaving: Option<Leaving>,
         /// This bot's part in voting. `None` if it is not a member, or the member list is fixed.
         pub status: Option<MemberStatus>,
         /// The state of this bot's application, or `None` if it is not applying.
@@ -158,6 +161,15 @@ api_types! {
         pub uptime_ms: u64,
         /// The release of interbot that this bot runs, such as `0.1.0`.
         pub version: String,
+    }
+
+    /// A departure that has begun, and that the voters have not committed.
+    #[non_exhaustive]
+    pub struct Leaving {
+        /// `true` if the bot has submitted the departure, which can then no longer be cancelled.
+        pub is_pending: bool,
+        /// Sentences for the owner.
+        pub message: String,
     }
 
     /// A reason to upgrade this bot to a later release.
@@ -326,6 +338,12 @@ api_types! {
 }
 
 impl Status {
+    /// Returns `true` if this bot refuses writes and claims because it is a reader or is leaving.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.status == Some(MemberStatus::Reader) || self.leaving.is_some()
+    }
+
     /// Returns `true` if the community uses a protocol version that this bot does not implement.
     #[must_use]
     pub fn is_outdated(&self) -> bool {

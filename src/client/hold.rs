@@ -48,9 +48,9 @@ impl Bot {
     /// # Errors
     ///
     /// Returns [`PermissionDenied`](api::ErrorKind::PermissionDenied) if this bot is or becomes a
-    /// reader, and [`NotAMember`](api::ErrorKind::NotAMember) if it is not a member or no longer.
-    /// Such a bot cannot keep the others from running the task too. Also fails like
-    /// [`claim`](Self::claim), and when the bot stops.
+    /// reader or is [leaving](api::Leave), and [`NotAMember`](api::ErrorKind::NotAMember) if it is
+    /// not a member or no longer. Such a bot cannot keep the others from running the task too. Also
+    /// fails like [`claim`](Self::claim), and when the bot stops.
     ///
     /// # Examples
     ///

@@ -128,7 +128,8 @@ impl Bot {
         self.request(api::Resign {})
     }
 
-    /// Leaves the community, once a member has this bot's data. Its values stay valid.
+    /// Leaves the community, once a member has stored this bot's data. Its values stay valid.
+    /// Meanwhile it refuses writes and claims, as a reader does.
     ///
     /// # Errors
     ///

@@ -67,6 +67,8 @@ pub(super) struct Core {
     /// `true` if work was put off, mostly because the output queue is too full. [`Self::wake_at`]
     /// then asks for a timer to continue it.
     is_deferred: bool,
+    /// `true` while a departure waits for a neighbour to store this bot's data.
+    is_awaiting_departure: bool,
 }
 
 /// Start and shutdown.
@@ -105,6 +107,7 @@ impl Core {
             storage_watch: StorageWatch::default(),
             last_timeouts: Default::default(),
             is_deferred: false,
+            is_awaiting_departure: false,
         });
 
         // A fixed member list and its quota come from the owner, and may be mistaken. Check them
@@ -419,6 +422,19 @@ impl Core {
         self.machines
             .health(self.now)
             .is_some_and(|health| health.can_decide())
+    }
+
+    /// Returns `true` if a departure could lose what this bot writes now (M-49.7).
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_awaiting_departure || self.machines.has_pending_exit()
+    }
+
+    /// Notes whether a departure waits for the neighbours. If so, this bot's claims end.
+    pub(super) fn set_awaiting_departure(&mut self, is_awaiting_departure: bool) {
+        self.is_awaiting_departure = is_awaiting_departure;
+        if is_awaiting_departure {
+            self.machines.claims.abort_all(self.now);
+        }
     }
 
     /// Passes the postponed writes to the host.

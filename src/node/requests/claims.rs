@@ -89,6 +89,7 @@ pub(super) fn complete(
     cx: &mut RequestContext<'_>,
     params: &api::CompleteClaim,
 ) -> Result<Reply, Error> {
+    // A bot that is leaving may still report work that it has done, so that nobody repeats it.
     cx.refuse_reader()?;
     let now = cx.core.now();
     let task = TaskId::new(&params.group, &params.key);

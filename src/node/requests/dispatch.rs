@@ -175,7 +175,7 @@ impl Requests {
             Request::Vote(params) => self.voting.vote(cx, &self.readiness, id, &params),
             Request::Withdraw(params) => self.voting.withdraw(cx, &self.readiness, id, &params),
             Request::Resign(_) => self.voting.resign(cx, &self.readiness, id),
-            Request::Leave(params) => Ok(self.departures.wait(cx, id, params)),
+            Request::Leave(params) => self.departures.wait(cx, id, params),
             Request::GetProof(params) => proposals::get_proof(cx, &params),
             Request::PrepareRecovery(params) => self.recoveries.prepare(cx, &params),
             Request::FetchCheckpoint(params) => self.recoveries.fetch(cx, id, &params),

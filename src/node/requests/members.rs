@@ -29,10 +29,17 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Works like [`Self::require_membership`], but also fails if this bot is a reader.
+    /// Works like [`Self::require_membership`], but also fails if this bot is a reader or leaving.
     pub(super) fn require_writer(&self) -> Result<(), Error> {
         self.require_membership()?;
-        self.refuse_reader()
+        self.refuse_reader()?;
+        if self.core.is_leaving() {
+            let message =
+                "this bot is leaving its community, and cannot write, post, send, claim or invite";
+            return Err(Error::new(ErrorKind::PermissionDenied, message)
+                .with_hint("use another member's bot"));
+        }
+        Ok(())
     }
 
     pub(super) fn refuse_reader(&self) -> Result<(), Error> {

@@ -110,6 +110,7 @@ pub(super) fn status(
         is_ready: readiness.is_ready(),
         upgrade: upgrade.describe(cx.now()),
         paused: super::pause::describe(cx.core),
+        leaving: super::departures::describe(cx.core),
         status: machines.own_status(),
         joining: (machines.join_state())
             .map(|state| join_progress(cx.feed, state, recoveries.preview())),

@@ -345,7 +345,7 @@ impl Claims {
 
     /// Ends all claims for `task`. The one that holds it gets the update `holding`, and the others
     /// get `waiting`.
-    fn end_contest(&mut self, task: TaskId, holding: ClaimUpdate, waiting: ClaimUpdate) {
+    pub(super) fn end_contest(&mut self, task: TaskId, holding: ClaimUpdate, waiting: ClaimUpdate) {
         let Some(contest) = self.contests.remove(&task) else {
             return;
         };

@@ -156,6 +156,16 @@ impl Claims {
         self.send_if_due();
     }
 
+    /// Ends all claims as if this bot were no longer a member, so that others take their tasks.
+    pub(crate) fn abort_all(&mut self, now: Now) {
+        self.update_clock(now);
+        let tasks: Vec<TaskId> = self.contests.keys().copied().collect();
+        for task in tasks {
+            self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
+        }
+        self.send_if_due();
+    }
+
     /// Announces that `task` is done. All waiting claims for it lose, and so do new ones during
     /// `retention`.
     ///

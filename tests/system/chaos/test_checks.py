@@ -428,6 +428,9 @@ ALLOWED = {
         added(refused("increment", 65, "clock_skew")) | clock(-HOUR, 60, 70)
     ),
     "reader is refused": added(refused("increment", 50, "permission_denied", "r")),
+    "leaving bot is refused": added(
+        request("leave", 50), refused("increment", 50, "permission_denied")
+    ),
     "lost post is reported": LOST_POST | gap(1),
     "author crashes just after posting": LOST_POST | exited("a", 51, -9),
     "restored author repeats a number and restarts": REPEATED_NUMBER | exited("a", 60, 0),

@@ -122,12 +122,13 @@ async fn status(bot: &Bot, message: &Message) -> Result<String, Error> {
     let links = text::count(status.links as usize, "link");
 
     // The problems get a line each: a reason to upgrade this bot, members on another branch of the
-    // membership ledger, with which it exchanges no data, and a wrong clock.
+    // membership ledger, with which it exchanges no data, a wrong clock, and a departure.
     let others = status.other_branches.iter();
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let problems: String = upgrade
         .chain(others.map(|other| &other.message))
         .chain(&status.clock_warning)
+        .chain(status.leaving.iter().map(|leaving| &leaving.message))
         .flat_map(|message| [message.as_str(), "\n"])
         .collect();
 

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use interbot::api::{Error, MemberStatus};
+use interbot::api::Error;
 
 use super::Chat;
 use super::claim::{CLAIM_TIMEOUT, ERROR_DELAY, HEAD_START, MessageTask, Stage, Task};
@@ -155,8 +155,9 @@ impl Chat {
         Ok(())
     }
 
+    /// A bot that is leaving counts too, because it can neither write nor claim.
     pub(super) async fn is_reader(&self) -> Result<bool, Error> {
-        Ok(self.bot().status().await?.status == Some(MemberStatus::Reader))
+        Ok(self.bot().status().await?.is_read_only())
     }
 
     /// Ranks this bot by its `history` of a factoid, of which a channel is shown three versions.

@@ -233,6 +233,26 @@ fn reader_answers_unless_another_member_does() {
 }
 
 #[test]
+fn leaving_bot_answers_what_no_other_bot_answers() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        let [leaver, other] = &bots;
+        // The departure waits for a minute, because the other bot stores nothing.
+        sim.fill_disk(&other.bot, seconds(600));
+        leaver.bot.map("facts").put("tea", &1).await.unwrap();
+        let _departure = leaver.bot.leave();
+
+        leaver.answer("!dice", "leaver");
+        other.answer("!dice", "other");
+        assert_eq!(said(&bots, 10).await, ["other"]);
+        leaver.answer("!dice", "leaver");
+        assert_eq!(said(&bots, 2).await, ["leaver"]);
+        leaver.hear("ann", "!karma tea");
+        assert_eq!(said(&bots, 2).await, ["`tea` has karma 0."]);
+    });
+}
+
+#[test]
 fn reader_answers_if_the_holder_fails() {
     for crashes in [false, true] {
         Sim::run(1, async |sim| {

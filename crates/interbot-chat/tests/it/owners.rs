@@ -313,6 +313,18 @@ fn join_in_parts_hands_the_invitation_to_the_host_and_changes_nothing() {
 }
 
 #[test]
+fn leaving_bot_answers_its_owner() {
+    Sim::run(1, async |sim| {
+        let [bot, other] = community(&sim, ["teabot", "mugbot"]).await;
+        sim.stop(&other.bot).await;
+        let departure = api::Leave::new().with_force(true);
+        bot.bot.request(departure).await.unwrap();
+        assert_contains(bot.command("status").await, "when enough voters return");
+        assert_contains(bot.command("learn tea = hot").await, "is leaving");
+    });
+}
+
+#[test]
 fn join_of_a_bot_with_fellow_members_first_says_that_the_data_stays() {
     Sim::run(1, async |sim| {
         let [bot, _other] = community(&sim, ["teabot", "mugbot"]).await;

@@ -176,9 +176,7 @@ impl Snapshot {
             is_member: status.is_member,
             is_voter,
             decides_alone: health.is_some_and(|health| health.thresholds.early_yes == Some(1)),
-            // Every member but a reader may write. In a fixed member list, `status.status` is
-            // `None`.
-            is_writer: status.is_member && status.status != Some(MemberStatus::Reader),
+            is_writer: status.is_member && !status.is_read_only(),
             is_outside: !status.is_member && status.joining.as_ref().is_none_or(views::has_failed),
             rules: rules
                 .iter()
@@ -239,6 +237,8 @@ fn invitation_obstacle(status: &api::Status, health: Option<&api::Health>) -> Op
         "This bot cannot invite, because it is not a member."
     } else if status.status == Some(MemberStatus::Reader) {
         "This bot cannot invite a new member, because it is a reader."
+    } else if status.leaving.is_some() {
+        "This bot cannot invite a new member, because it is leaving."
     } else if status.addresses.is_empty() {
         "This bot cannot invite a new member, because it has no address and only dials."
     } else if !health.is_some_and(|health| health.can_decide) {

@@ -124,7 +124,8 @@ impl Facts {
             // A pause can hold up decisions, so it precedes the effects. It is not one of the
             // `causes`, because it closes no link, and so does not explain why members are absent.
             .chain([("paused", self.pause())])
-            .chain(effects);
+            .chain(effects)
+            .chain([("leaving", self.departure())]);
         findings
             .filter_map(|(check, finding)| Some((check, finding?)))
             .chain(self.risky_proposals().map(|finding| ("proposal", finding)))
@@ -176,6 +177,10 @@ impl Facts {
             true => Finding::warning(message),
             false => Finding::failed(message),
         })
+    }
+
+    fn departure(&self) -> Option<Finding> {
+        Some(Finding::warning(&self.status.leaving.as_ref()?.message))
     }
 
     fn membership(&self) -> Finding {

@@ -54,6 +54,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         .chain(others.map(|other| &other.message))
         .chain(&status.clock_warning)
         .chain(&status.paused)
+        .chain(status.leaving.iter().map(|leaving| &leaving.message))
         .map(|message| ("Problem", problem(message)))
         .collect();
 

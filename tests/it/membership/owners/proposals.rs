@@ -194,15 +194,17 @@ fn removed_member_changes_nothing_with_a_write_that_is_dated_ahead() {
 }
 
 #[test]
-fn leaving_keeps_what_the_bot_writes_while_it_waits_for_the_quorum() {
+fn departure_that_waits_for_the_quorum_keeps_earlier_writes_and_refuses_later_ones() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         let bob = admit(&sim, &ann, "bob", InvitedRole::Learner).await;
         let cleo = admit(&sim, &ann, "cleo", InvitedRole::Learner).await;
         sim.stop(&ann).await;
+        put(&bob, "tea", "hot").await;
         assert!(bob.leave().await.unwrap().pending.is_some());
         sim.sleep(5 * MINUTE).await;
-        put(&bob, "tea", "hot").await;
+        let refusal = bob.map("facts").put("tea", &"cold").await.unwrap_err();
+        assert_eq!(refusal.kind, interbot::api::ErrorKind::PermissionDenied);
         sim.sleep(MINUTE).await;
 
         sim.restart(&ann).await;
