@@ -607,8 +607,8 @@ fn decided_cutoffs(
         .collect()
 }
 
-/// Returns `true` if `request` proposes a removal that may have a cutoff: the owner gives one, its
-/// vote alone decides, or the subject may be a reader (M-49.4).
+/// Returns `true` if `request` proposes a removal that may have a cutoff: the owner gives one, or
+/// the subject may be a reader (M-49.4).
 fn may_remove_with_cutoff(net: &Network, bot: usize, request: &Request) -> bool {
     let Request::Propose(api::Propose {
         change: ProposedChange::Remove { cutoff_at, .. },
@@ -621,9 +621,7 @@ fn may_remove_with_cutoff(net: &Network, bot: usize, request: &Request) -> bool 
         return false;
     };
 
-    cutoff_at.is_some()
-        || state.thresholds().early_yes == Some(1)
-        || state.members().any(|(_, member)| member.cutoff.is_some())
+    cutoff_at.is_some() || state.members().any(|(_, member)| member.cutoff.is_some())
 }
 
 /// Returns `true` if `request` can invalidate confirmed writes, which the model does not follow.

@@ -54,9 +54,9 @@ def test_cutoffs_describe_the_proposals_that_they_make(program, testbed, browser
 
     open_change(browser, "one", "Remove")
     assert "decides at once" in browser.text("dialog")
-    assert default() == "What it has written until now"
+    assert default() == "All, whenever it is written"
     check_layouts(browser, "cutoff-at-once")
-    assert propose_cutoff(browser, ann, default()) == from_now(0)
+    assert propose_cutoff(browser, ann, default()) == NO_CUTOFF
 
     # An invitation that is made before the removal passes is no yes vote (M-61.2).
     ann.expect("member_removed", member={"name": "one"})

@@ -403,6 +403,34 @@ fn change_must_suit_its_subject() {
 }
 
 #[test]
+fn sole_voter_removes_without_a_cutoff_but_demotes_with_one() {
+    let bob = id(BOB).to_string();
+    for (change, is_cut_off) in [
+        (ProposedChange::remove(&bob, None), false),
+        (
+            ProposedChange::set_role(&bob, MemberRole::Reader, None),
+            true,
+        ),
+    ] {
+        let mut hosts = Hosts::founder();
+        hosts.ok(ANN, admission(BOB));
+        let number = hosts.ok(ANN, api::Propose::new(change)).proposal.unwrap();
+        let cutoff = match hosts
+            .ok(ANN, api::GetProposal::new(number.to_string()))
+            .change
+        {
+            api::ProposalSubject::Remove { cutoff_at, .. } => cutoff_at,
+            api::ProposalSubject::SetRole { cutoff_at, .. } => cutoff_at.unwrap(),
+            other => panic!("{other:?}"),
+        };
+        match is_cut_off {
+            true => assert!(cutoff <= hosts.ok(ANN, api::GetTime::new()).wall),
+            false => assert_eq!(cutoff, UnixMillis(u64::MAX)),
+        }
+    }
+}
+
+#[test]
 fn removal_keeps_the_cutoff_of_a_reader_and_the_largest_json_integer_means_none() {
     let mut hosts = Hosts::founder();
     let bob = id(BOB).to_string();

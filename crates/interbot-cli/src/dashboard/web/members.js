@@ -22,6 +22,7 @@ const CUTOFFS = {
   all: "Nothing",
 };
 
+const AT_ONCE = "This bot's vote decides at once.";
 const DURING_THE_VOTE =
   "It serves its users during the vote, and the default keeps what it writes for them. " +
   `If you expect vandalism, choose "${CUTOFFS.now}".`;
@@ -36,10 +37,15 @@ const DEFAULT_CUTOFFS = {
     replaces: "now",
     note: "If it has always been a reader, nothing is valid now.",
   },
-  immediate: {
+  removalAtOnce: {
+    keeps: CUTOFFS.none,
+    replaces: "none",
+    note: AT_ONCE,
+  },
+  demotionAtOnce: {
     keeps: CUTOFFS.now,
     replaces: "now",
-    note: "This bot's vote decides at once.",
+    note: AT_ONCE,
   },
   removal: {
     keeps: CUTOFFS.none,
@@ -123,7 +129,7 @@ function openMember({ members, member_details, is_voter, decides_alone, is_read_
   const { id: member, name, is_reader } = member_details[row];
   const subject = () => paragraph("id", member);
   const cutoffs = (change) =>
-    cutoffChoice(DEFAULT_CUTOFFS[is_reader ? "reader" : decides_alone ? "immediate" : change]);
+    cutoffChoice(DEFAULT_CUTOFFS[is_reader ? "reader" : decides_alone ? `${change}AtOnce` : change]);
   const roleChoice = () => {
     const label = choice("Role", "role", { "": "Choose a role", ...ROLES });
     label.control.required = true;
