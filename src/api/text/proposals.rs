@@ -127,9 +127,18 @@ fn describe_amendment(old: &Rules, new: &Rules) -> String {
     format!("amend the rules: {}", rule_changes(old, new))
 }
 
-/// Returns the sentences that an owner should read before agreeing to `change`.
-pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
+/// Returns the sentences that the owner of the bot `local` should read before agreeing to `change`.
+pub(crate) fn warnings(ledger: &Ledger, change: &Change, local: BotId) -> Vec<String> {
     let mut warnings = Vec::new();
+
+    // A removal without a cutoff promises to keep all data, but nothing waits for it (M-49.6).
+    if matches!(change, Change::Remove { key, cutoff: UnixMillis(u64::MAX) } if *key == local) {
+        warnings.push(
+            "This removes this bot, and can lose the data that no other member has yet. Only \
+             `interbot leave` waits for that data."
+                .into(),
+        );
+    }
 
     // A `SetRole` can admit or rename a bot. That bot may not be the one that its name suggests, or
     // may have been removed before (M-62).
@@ -286,7 +295,8 @@ fn describe_removal(ledger: &Ledger, decision: &Decision) -> String {
 
 /// Describes a proposal. `decision` is `None` if it is open.
 ///
-/// `own_vote` and `remaining_ms` differ from bot to bot, and are left for the caller to fill in.
+/// `own_vote`, `remaining_ms` and `warnings` differ from bot to bot, and are left for the caller to
+/// fill in.
 pub(crate) fn describe_proposal(
     ledger: &Ledger,
     proposal: &ProposalRecord,
@@ -315,10 +325,7 @@ pub(crate) fn describe_proposal(
             None => describe_change(ledger, &proposal.change),
             Some(decision) => describe_decided(&change, decision),
         },
-        warnings: match decision {
-            None => warnings(ledger, &proposal.change),
-            Some(_) => Vec::new(),
-        },
+        warnings: Vec::new(),
         change,
         reason: proposal.reason.clone(),
         yes: voters(Choice::Yes),

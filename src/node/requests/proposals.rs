@@ -65,6 +65,10 @@ pub(super) fn describe(
     api::Proposal {
         own_vote: pending.or(committed),
         remaining_ms: decision.is_none().then(|| millis(remaining)),
+        warnings: match decision {
+            None => api::text::warnings(ledger, &proposal.change, core.id()),
+            Some(_) => Vec::new(),
+        },
         ..api::text::describe_proposal(ledger, proposal, decision)
     }
 }
