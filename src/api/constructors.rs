@@ -213,6 +213,7 @@ constructors! {
     Leave() {
         with_force(force: bool);
         with_wait_only(wait_only: bool);
+        with_stay_listed(stay_listed: bool);
     }
     GetProof(proposal: impl Into<String>) {}
     PrepareRecovery(voters: Vec<String>) {

@@ -67,7 +67,7 @@ pub(super) struct Core {
     /// `true` if work was put off, mostly because the output queue is too full. [`Self::wake_at`]
     /// then asks for a timer to continue it.
     is_deferred: bool,
-    /// `true` while a departure waits for a neighbour to store this bot's data.
+    /// `true` while this bot is leaving without a submitted exit.
     is_awaiting_departure: bool,
 }
 
@@ -429,7 +429,7 @@ impl Core {
         self.is_awaiting_departure || self.machines.has_pending_exit()
     }
 
-    /// Notes whether a departure waits for the neighbours. If so, this bot's claims end.
+    /// Notes whether this bot is leaving without a submitted exit. If so, its claims end.
     pub(super) fn set_awaiting_departure(&mut self, is_awaiting_departure: bool) {
         self.is_awaiting_departure = is_awaiting_departure;
         if is_awaiting_departure {

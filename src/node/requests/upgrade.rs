@@ -80,7 +80,9 @@ pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     match request {
         Request::Connect(_)
         | Request::Invite(_)
-        | Request::Leave(_)
+        | Request::Leave(api::Leave {
+            stay_listed: false, ..
+        })
         | Request::Vote(_)
         | Request::Withdraw(_) => require_current(core),
         _ => Ok(()),
