@@ -352,6 +352,16 @@ def test_leave_refuses_to_abandon_data_without_force(testbed):
     assert ann.json("leave --yes --force")["may_have_left_data"]
 
 
+def test_move_refuses_to_abandon_data_without_force(testbed):
+    ann, bob = community(testbed, 2)
+    invitation = Bot(testbed, "cleo", "create").json("invite")["invitation"]
+    bob.stop()
+    for option, outcome in ("", "has not moved"), ("--force", "may be only in the previous data"):
+        ann.run(f"migrate {option} {invitation}")
+        until(lambda outcome=outcome: outcome in execute(ann.name, "migrate", None).stdout)
+        until(lambda: execute(ann.name, "status", None).returncode == 0)
+
+
 def test_signal_reports_lost_posts_without_failing(testbed):
     ann, bob = community(testbed, 2)
     bob.stop()

@@ -92,7 +92,10 @@ pub(crate) enum CommunityCommand {
         member: String,
         address: String,
     },
-    Join(String),
+    Join {
+        invitation: String,
+        force: bool,
+    },
     Resign,
     Leave {
         force: bool,
@@ -139,7 +142,7 @@ impl Command {
             Self::Ban { .. }
             | Self::Unban { .. }
             | Self::Community(Invite(_) | Revoke(_) | Vote(..) | Propose(..) | Withdraw(_))
-            | Self::Community(Connect { .. } | Join(_) | Resign | Leave { .. }) => false,
+            | Self::Community(Connect { .. } | Join { .. } | Resign | Leave { .. }) => false,
         }
     }
 }
@@ -247,7 +250,14 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
             member: (*member).into(),
             address: (*address).into(),
         }),
-        ("join", [_, ..]) => community(CommunityCommand::Join(text.into())),
+        ("join", [parts @ .., "force"]) if !parts.is_empty() => community(CommunityCommand::Join {
+            invitation: parts.join(" "),
+            force: true,
+        }),
+        ("join", [_, ..]) => community(CommunityCommand::Join {
+            invitation: text.into(),
+            force: false,
+        }),
         ("resign", []) => community(CommunityCommand::Resign),
         ("leave", []) => community(CommunityCommand::Leave { force: false }),
         ("leave", ["force"]) => community(CommunityCommand::Leave { force: true }),

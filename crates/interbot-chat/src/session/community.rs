@@ -49,7 +49,9 @@ impl CommunityCommand {
                 bot.connect(&member, &address).await?;
                 format!("This bot is now linked with {member} at {address}.")
             }
-            Self::Join(invitation) => return join(chat, &invitation, &message.nick).await,
+            Self::Join { invitation, force } => {
+                return join(chat, &invitation, force, &message.nick).await;
+            }
             Self::Resign => bot.resign().await?.message,
             Self::Leave { force } => leave(bot, force).await?,
         };
@@ -267,7 +269,7 @@ fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
 
 /// Handles an invitation, or a part of one that is too long for a message. `nick` is the owner who
 /// has sent it, and is told the result of the move.
-async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
+async fn join(chat: &Chat, part: &str, force: bool, nick: &str) -> Result<Reply, Error> {
     // A part without the prefix of an invitation continues the earlier parts. Any other starts
     // anew. The stored parts are cleared, and are put back below only if more can follow.
     let earlier = chat.replace_partial_invitation(String::new());
@@ -306,6 +308,7 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
     Ok(Reply {
         event: Some(Event::Migrate {
             invitation: invitation.to_string(),
+            force,
             nick: nick.into(),
         }),
         ..Reply::from(with_warning(notice, warning))

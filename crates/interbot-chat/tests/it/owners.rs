@@ -305,6 +305,7 @@ fn join_in_parts_hands_the_invitation_to_the_host_and_changes_nothing() {
             bot.events().pop().unwrap().1,
             Event::Migrate {
                 invitation,
+                force: false,
                 nick: "olga".into()
             }
         );
@@ -329,10 +330,10 @@ fn join_of_a_bot_with_fellow_members_first_says_that_the_data_stays() {
     Sim::run(1, async |sim| {
         let [bot, _other] = community(&sim, ["teabot", "mugbot"]).await;
         let invitation = sim.create("friend").await.invite().await.unwrap();
-        let answer = bot.command(&format!("join {invitation}")).await;
+        let answer = bot.command(&format!("join {invitation} force")).await;
         assert!(answer.contains("takes no data") && answer.contains("`interbot export`"));
         let (_, last) = bot.events().pop().unwrap();
-        assert!(matches!(last, Event::Migrate { .. }));
+        std::assert_matches!(last, Event::Migrate { force: true, .. });
     });
 }
 

@@ -23,8 +23,13 @@ const UNREAD_FILE: &str = "last-migration.unread";
 /// A file with the id of the community that the bot applies to, until the outcome is reported.
 const PENDING_FILE: &str = "last-migration.pending";
 
-/// An invitation, and the channel for the result of starting to apply with it.
-type Request = (String, oneshot::Sender<Result<&'static str>>);
+/// A client's request for a migration.
+struct Request {
+    invitation: String,
+    force: bool,
+    /// The channel for the result of starting to apply.
+    reply: oneshot::Sender<Result<&'static str>>,
+}
 
 /// A handle with which clients ask for a migration.
 #[derive(Clone)]
@@ -42,10 +47,15 @@ impl Migrator {
     pub(crate) fn begin(
         &self,
         invitation: &str,
+        force: bool,
     ) -> impl Future<Output = Result<&'static str>> + use<> {
         let (reply, outcome) = oneshot::channel();
         // If the bot has stopped, the reply is dropped.
-        let _ = self.requests.send((invitation.into(), reply));
+        let _ = self.requests.send(Request {
+            invitation: invitation.into(),
+            force,
+            reply,
+        });
         async { outcome.await.unwrap_or_else(|_| Err(Error::stopped())) }
     }
 
@@ -161,7 +171,12 @@ impl Applications {
         };
 
         loop {
-            let Some((invitation, reply)) = next.take() else {
+            let Some(Request {
+                invitation,
+                force,
+                reply,
+            }) = next.take()
+            else {
                 // This never yields `None`, because `migrator` holds a sender.
                 next = self.requests.recv().await;
                 continue;
@@ -183,7 +198,7 @@ impl Applications {
             // this application.
             tokio::select! {
                 outcome = migration.admitted(|delay| migrator.publish(delay, log)) => match outcome {
-                    Ok(()) => return migration,
+                    Ok(()) => return migration.with_force(force),
                     Err(error) => migrator.conclude(&migration_failure(&error), log),
                 },
                 request = self.requests.recv() => next = request,

@@ -30,37 +30,22 @@ pub(super) async fn refuse_last_voter(bot: &Bot, status: &Status) -> Result<(), 
     Ok(())
 }
 
-/// Leaves the community of `bot`, and waits a while for its members to commit that. Returns `false`
-/// if the bot is still a member, and none of them has confirmed its data.
-pub(super) async fn leave(bot: &Bot) -> bool {
-    // A bot cannot take itself off a fixed member list.
-    if bot.status().await.is_ok_and(|it| it.has_fixed_members) {
-        let result = bot.request(Leave::new().with_wait_only(true)).await;
-        return result.is_ok() || !is_member(bot).await;
+/// Leaves the community of `bot`, and waits a while for its members to commit that. Returns `true`
+/// if the departure was forced without a confirmation of the bot's data.
+///
+/// After an error, the bot has submitted nothing, and must not move.
+pub(super) async fn leave(bot: &Bot, force: bool) -> Result<bool, Error> {
+    let mut may_have_left_data = false;
+    if !is_pending(&bot.status().await?) {
+        may_have_left_data = hand_over(bot, force).await?;
+    } else if !bot.health().await?.can_decide {
+        // An earlier departure has settled what becomes of the data, and only lacks its voters.
+        return Ok(false);
     }
 
-    // The request is refused while an exit or a resignation is pending, so it is repeated.
-    let retry_until = Instant::now() + LEAVE_TIMEOUT;
-    let is_submitted = loop {
-        let is_busy = bot
-            .health()
-            .await
-            .is_ok_and(|it| it.pending_submissions > 0);
-        let result = bot.leave().await;
-        if result.is_ok() || !is_busy || Instant::now() >= retry_until {
-            break result.is_ok();
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
-
     let left = async {
-        // The departure fails if all others leave first.
-        while is_submitted
-            && bot
-                .status()
-                .await
-                .is_ok_and(|it| it.is_member && it.members > 1)
-        {
+        // The departure also ends if all others leave first.
+        while bot.status().await.is_ok_and(|status| is_pending(&status)) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
 
@@ -74,9 +59,54 @@ pub(super) async fn leave(bot: &Bot) -> bool {
         }
     };
     let _ = bot.timeout(LEAVE_TIMEOUT, left).await;
-    is_submitted || !is_member(bot).await
+    Ok(may_have_left_data)
 }
 
-async fn is_member(bot: &Bot) -> bool {
-    bot.status().await.is_ok_and(|status| status.is_member)
+/// Waits until a member has stored the data of `bot`, and submits its exit if that is possible.
+/// Returns like [`leave`].
+async fn hand_over(bot: &Bot, force: bool) -> Result<bool, Error> {
+    let request = Leave::new().with_force(force);
+
+    // The request is refused while a resignation is pending, so it is repeated.
+    let retry_until = Instant::now() + LEAVE_TIMEOUT;
+    loop {
+        let health = bot.health().await;
+        let is_busy = health.is_ok_and(|it| it.pending_submissions > 0);
+        match bot.request(request.clone()).await {
+            Ok(receipt) => return Ok(receipt.may_have_left_data),
+            Err(error) if error.kind == ErrorKind::Unavailable => return Err(advise(error)),
+            Err(_) if is_busy && Instant::now() < retry_until => {}
+            Err(_) => break,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    // A sole or former member has nobody to wait for.
+    let status = bot.status().await?;
+    if !status.is_member || is_sole_member(&status) {
+        return Ok(false);
+    }
+    refuse_last_voter(bot, &status).await?;
+
+    // The bot cannot leave, because its member list is fixed, it is outdated, or its resignation is
+    // still pending. The members need its data all the same.
+    match bot.request(request.with_stay_listed(true)).await {
+        Ok(receipt) => Ok(receipt.may_have_left_data),
+        Err(error) if error.kind == ErrorKind::Unavailable => Err(advise(error)),
+        Err(error) if error.kind == ErrorKind::NotAMember => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_pending(status: &Status) -> bool {
+    status.leaving.as_ref().is_some_and(|it| it.is_pending)
+}
+
+/// Replaces the advice for a refused departure by that for a move.
+fn advise(error: Error) -> Error {
+    error.with_hint(
+        "use the same invitation again once its status shows a link and no problem; to move \
+         regardless, and abandon any data that no member has, add the option `force` (--force in a \
+         shell)",
+    )
 }

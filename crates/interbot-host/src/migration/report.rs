@@ -22,8 +22,8 @@ pub struct MigrationReport {
     pub replaced: Vec<ValueKey>,
     /// `true` if the old community has other members and has not confirmed that the bot left.
     pub is_still_member: bool,
-    /// `true` if no member of the old community has confirmed the bot's data. The bot has then moved
-    /// without leaving that community.
+    /// `true` if the move was [forced](super::Migration::with_force), and no member of the old
+    /// community has confirmed the bot's data.
     pub may_have_left_data: bool,
     /// The directory that holds the state from before the move.
     pub previous_state: Option<PathBuf>,

@@ -64,13 +64,13 @@ async fn serve(
             },
             event = events.next() => match event {
                 None => return Ok(None),
-                Some(Event::Migrate { invitation, .. }) => {
+                Some(Event::Migrate { invitation, force, .. }) => {
                     abandon(migration.take()).await;
                     let started = Migration::start(&settings.data_dir, bot, &invitation, |builder| builder);
                     admission = match started.await {
                         Ok(started) => {
                             let on_delay = |text: &str| chat.notify_owners(text);
-                            migration.insert(started).admitted(on_delay).boxed()
+                            migration.insert(started.with_force(force)).admitted(on_delay).boxed()
                         }
                         Err(error) => future::err(error).boxed(),
                     };

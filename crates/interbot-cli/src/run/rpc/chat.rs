@@ -396,7 +396,9 @@ impl OpenChat {
                 biased;
                 event = self.events.next() => match event? {
                     // The outcome arrives as a report.
-                    Event::Migrate { invitation, .. } => drop(migrator.begin(&invitation)),
+                    Event::Migrate { invitation, force, .. } => {
+                        drop(migrator.begin(&invitation, force));
+                    }
                     event => return Some(event),
                 },
                 report = migrator.take_unread_report() => self.chat.notify_owners(&report),

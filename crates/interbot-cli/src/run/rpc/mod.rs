@@ -26,8 +26,8 @@ pub(super) fn register(methods: &mut Methods, migrator: &Migrator, network: &Net
         async move { check_relays(session.bot(), &network).await }
     });
     let applicant = migrator.clone();
-    methods.add("migrate", move |_, Migrate { invitation }| {
-        applicant.begin(&invitation)
+    methods.add("migrate", move |_, Migrate { invitation, force }| {
+        applicant.begin(&invitation, force)
     });
     let reporter = migrator.clone();
     methods.add("migration_report", move |_, _: MigrationReport| {
@@ -68,14 +68,18 @@ async fn check_relays(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck>> {
 /// disk; `interbot help migrate` says how to export it.
 ///
 /// The response comes when the application has started, and tells the owner what becomes of the
-/// data. The bot keeps working in its community until the move, and then restarts, also if the move
-/// fails. If it was started with `--rpc`, the program instead exits with status 75, and its parent
-/// should start it again.
+/// data. The bot keeps working in its community until it is admitted, refuses writes while it
+/// leaves, and then restarts, also if the move fails. If it was started with `--rpc`, the program
+/// instead exits with status 75, and its parent should start it again.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Migrate {
     /// An invitation from a member of the community.
     invitation: String,
+    /// If `true`, the bot moves even if no member of its old community has confirmed its data.
+    /// Otherwise the move then fails, like `leave`.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Returns sentences for the owner about the outcome of the latest migration, or about what delays
