@@ -28,6 +28,7 @@ mod error;
 mod files;
 mod finding;
 mod http;
+mod interrupt;
 mod keys;
 mod kind;
 mod log_queue;
@@ -55,13 +56,15 @@ fn main() -> ExitCode {
     let result = execute(cli);
     diagnostics::flush();
 
-    match result {
+    let status = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             output.error(&error);
             ExitCode::from(error::exit_status(error.kind))
         }
-    }
+    };
+    interrupt::exit_if_interrupted();
+    status
 }
 
 fn execute(cli: Cli) -> Result<()> {

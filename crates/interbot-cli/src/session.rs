@@ -1,7 +1,7 @@
 //! A connection to the running bot, for the subcommands that are its clients.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind, Event, GetTime, Method};
@@ -9,6 +9,7 @@ use interbot_host::control::Client;
 use tokio::time;
 
 use crate::error::{Context, Result};
+use crate::interrupt::cancel_on_interrupt;
 use crate::output::{Output, describe_event};
 
 /// How often a command that has outlasted its timeout checks that the bot still responds.
@@ -24,6 +25,7 @@ pub(crate) const HUNG_HINT: &str =
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) output: Output,
+    pub(crate) data_dir: PathBuf,
 }
 
 /// Connects to the control socket in `data_dir`. Fails with [`ErrorKind::Stopped`] if no bot is
@@ -59,9 +61,12 @@ pub(crate) async fn connect(data_dir: &Path) -> Result<Client> {
 
 impl Session {
     pub(crate) async fn connect(data_dir: &Path, output: Output) -> Result<Self> {
+        let client = connect(data_dir).await?;
+        cancel_on_interrupt(client.clone(), output);
         Ok(Self {
-            client: connect(data_dir).await?,
+            client,
             output,
+            data_dir: data_dir.into(),
         })
     }
 

@@ -13,7 +13,7 @@ pub mod terminal;
 
 pub use clock::Clock;
 #[cfg(feature = "tokio")]
-pub use signals::{shutdown_signal, termination_signal};
+pub use signals::{interrupt_signal, shutdown_signal, termination_signal};
 
 /// Returns 32 bytes from the operating system's random number generator.
 ///

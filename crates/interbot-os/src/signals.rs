@@ -4,6 +4,10 @@ use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
+/// The numbers of two signals on Linux.
+const SIGHUP: u32 = 1;
+const SIGINT: u32 = 2;
+
 /// Returns a future that completes when the process receives SIGINT, SIGTERM or SIGHUP, or Ctrl-C
 /// on Windows.
 ///
@@ -18,15 +22,28 @@ use std::time::Duration;
 ///
 /// Panics outside a tokio runtime.
 pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    any_signal(is_hangup_ignored() != Some(true))
+    any_signal(is_ignored(SIGHUP) != Some(true))
 }
 
 /// Like [`shutdown_signal`], but ends the process if it still runs 10 s after the signal, as when
 /// nobody reads its output. Outside Linux it leaves SIGHUP alone, so that `nohup` works there too.
 pub fn termination_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    let includes_hangup = is_hangup_ignored() == Some(false);
+    let includes_hangup = is_ignored(SIGHUP) == Some(false);
     std::thread::spawn(move || exit_after_signal(includes_hangup));
     any_signal(includes_hangup)
+}
+
+/// Like [`shutdown_signal`], but only for Ctrl-C. Returns `None` if the process ignores that on
+/// Linux, as a script's background job does.
+pub fn interrupt_signal() -> io::Result<Option<impl Future<Output = ()> + Send>> {
+    if is_ignored(SIGINT) == Some(true) {
+        return Ok(None);
+    }
+    #[cfg(unix)]
+    let mut signal = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
+    #[cfg(windows)]
+    let mut signal = tokio::signal::windows::ctrl_c()?;
+    Ok(Some(async move { _ = signal.recv().await }))
 }
 
 /// This has a runtime of its own, because the program's may be blocked in a write.
@@ -61,14 +78,14 @@ fn listen(_includes_hangup: bool) -> io::Result<Vec<tokio::signal::windows::Ctrl
     Ok(vec![tokio::signal::windows::ctrl_c()?])
 }
 
-/// Returns whether the process ignores SIGHUP, as under `nohup`. Installing a handler would undo
-/// that. The result is `None` on systems without Linux's `/proc`.
-fn is_hangup_ignored() -> Option<bool> {
+/// Returns whether the process ignores `signal`, as it does SIGHUP under `nohup`. Installing a
+/// handler would undo that. The result is `None` on systems without Linux's `/proc`.
+fn is_ignored(signal: u32) -> Option<bool> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let mask = status
         .lines()
         .find_map(|line| line.strip_prefix("SigIgn:"))?;
     let mask = u64::from_str_radix(mask.trim(), 16).ok()?;
-    // SIGHUP is signal 1, the lowest bit.
-    Some(mask & 1 != 0)
+    // The lowest bit stands for signal 1.
+    Some(mask & (1 << (signal - 1)) != 0)
 }

@@ -314,3 +314,33 @@ fn message_without_a_link_and_parent_that_is_no_member_cause_warnings() {
     ann.fails("--json send bob hello", 0, r#"{"warning":"no other member"#);
     ann.fails("history karma rust --kind counter", 2, "no history");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn interrupted_command_is_cancelled_or_says_that_it_is_too_late() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let signal = |process: &Process, signal| {
+        kill_process(Pid::from_child(&process.child), signal).unwrap();
+    };
+
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    bob.run("put facts tea hot");
+    // The only voter keeps its link, but confirms and commits nothing.
+    signal(ann.process.as_ref().unwrap(), Signal::STOP);
+
+    for (line, is_pending, outcome) in [
+        ("leave --yes", false, "has not left"),
+        ("leave --yes --force", true, "has submitted its departure"),
+    ] {
+        let mut command = bob.spawn(line);
+        let leaving = || bob.json("status")["leaving"].take();
+        wait_until(|| leaving()["is_pending"] == is_pending);
+        signal(&command, Signal::INT);
+
+        // The signal ends the process, so it has no exit status.
+        assert_eq!(command.wait(), None);
+        assert!(command.stderr().contains(outcome), "{}", command.stderr());
+        assert_eq!(leaving().is_null(), !is_pending);
+    }
+}

@@ -40,7 +40,7 @@ pub struct Client {
 struct Receivers {
     responses: HashMap<u64, oneshot::Sender<Result<Raw, Error>>>,
     subscriptions: HashMap<u64, Subscriber>,
-    /// The reason why the connection is closed, or `None` if it is open.
+    /// The reason why the connection accepts no further requests, or `None` if it does.
     closed: Option<Error>,
 }
 
@@ -136,6 +136,26 @@ impl Client {
         })
     }
 
+    /// Cancels the unanswered requests of all clones, and returns `false` if there are none.
+    ///
+    /// Each still gets the bot's response if that came first. Otherwise it fails with `reason`,
+    /// once the bot has handled the cancellation. All later requests fail with `reason` at once.
+    pub fn cancel_all(&self, reason: Error) -> bool {
+        let mut receivers = lock(&self.receivers);
+        receivers.closed.get_or_insert(reason);
+        for id in receivers.responses.keys() {
+            self.send_cancel(*id);
+        }
+        !receivers.responses.is_empty()
+    }
+
+    fn send_cancel(&self, id: u64) {
+        let params = json!({ "request": id });
+        let cancel = json!({ "jsonrpc": "2.0", "method": "cancel", "params": params });
+        // If the queue is full, the request ends with the connection instead.
+        let _ = self.output.try_send(format!("{cancel}\n"));
+    }
+
     fn open_request(&self) -> CancelOnDrop {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         CancelOnDrop {
@@ -197,10 +217,7 @@ impl Drop for CancelOnDrop {
             let mut receivers = lock(&self.client.receivers);
             receivers.responses.remove(&self.id);
             receivers.subscriptions.remove(&self.id);
-            let params = json!({ "request": self.id });
-            let cancel = json!({ "jsonrpc": "2.0", "method": "cancel", "params": params });
-            // If the queue is full, the request ends with the connection instead.
-            let _ = self.client.output.try_send(format!("{cancel}\n"));
+            self.client.send_cancel(self.id);
         }
     }
 }
@@ -264,6 +281,10 @@ impl Receivers {
     fn respond(&mut self, id: &RawValue, result: Result<Raw, Error>) {
         let id = id.get().parse().ok();
         if let Some(response) = id.and_then(|id| self.responses.remove(&id)) {
+            let result = result.map_err(|error| match &self.closed {
+                Some(reason) if error.kind == ErrorKind::Cancelled => reason.clone(),
+                _ => error,
+            });
             let _ = response.send(result);
         }
     }
