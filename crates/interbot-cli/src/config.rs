@@ -102,7 +102,7 @@ pub(crate) struct NetworkArgs {
     /// with a password in the variable or the configuration file.
     ///
     /// The first proxy is saved in config.toml in the data directory. The bot dials directly again
-    /// only after you have deleted it there.
+    /// only after you have deleted it there, and the comment about it in the file `key`.
     #[arg(
         long,
         env = "INTERBOT_PROXY",

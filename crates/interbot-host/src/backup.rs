@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
 use crate::files::{self, Access};
 use crate::storage::Visit;
-use crate::{DataDir, FileStorage, Storage, read_key, write_key};
+use crate::{DataDir, FileStorage, Storage, proxy_mark, read_key, write_key};
 
 const MAGIC: &[u8; 16] = b"interbot backup\n";
 /// The secret key is within this many bytes at the start of a backup.
@@ -125,7 +125,8 @@ impl Backup {
     }
 
     /// Restores the bot in the data directory `dir`, which is created if necessary. It may hold the
-    /// bot's key and a configuration file, which is then kept. Blocks.
+    /// bot's key and a configuration file, which is then kept. If the backup's configuration names
+    /// a proxy, the restored bot does not start without one. Blocks.
     ///
     /// At its next start, the bot catches up from the other members. Its state is
     /// [marked](StorageItem::restore_marks) as restored, so a sole voter decides nothing until then.
@@ -197,6 +198,14 @@ impl Backup {
         // opened.
         if !has_key {
             write_key(dir.join(KEY), &header.identity)?;
+        }
+        // The backup has no mark, and its `proxy` line is lost if the directory has another
+        // configuration. As at a start, an existing key that cannot take the mark is no obstacle.
+        if proxy_mark::is_proxy_named(&header.config)
+            && let Err(error) = proxy_mark::add(&dir.join(KEY))
+            && !has_key
+        {
+            return Err(error);
         }
         // The backup has an empty configuration if the bot had none. A file that is already in the
         // directory is kept.

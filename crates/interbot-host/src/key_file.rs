@@ -10,6 +10,17 @@ use zeroize::Zeroizing;
 
 use crate::files::{self, Access};
 
+/// The comment which says that the key's bot uses a proxy. It is a part of the file's format, and
+/// must not change.
+pub(crate) const PROXY_MARK: &str = "# This bot uses a proxy.";
+
+/// What a key file holds.
+pub(crate) struct KeyFile {
+    pub(crate) identity: Identity,
+    pub(crate) has_proxy_mark: bool,
+    pub(crate) is_pem: bool,
+}
+
 /// Reads a secret key from a file.
 ///
 /// The file is either one that [`write_key`] wrote, or an unencrypted Ed25519 key in PKCS #8 PEM
@@ -20,12 +31,13 @@ use crate::files::{self, Access};
 /// Fails with [`ErrorKind::Io`] if the file cannot be read, and with
 /// [`ErrorKind::StorageCorrupted`] if it holds no valid key.
 pub fn read_key(path: impl AsRef<Path>) -> Result<Identity, Error> {
-    let path = path.as_ref();
+    Ok(read_key_file(path.as_ref())?.identity)
+}
+
+/// Like [`read_key`]. Each encoding that yields the key also yields its mark.
+pub(crate) fn read_key_file(path: &Path) -> Result<KeyFile, Error> {
     let mut bytes = Zeroizing::new(fs::read(path).map_err(|error| files::error(path, &error))?);
-    // A key is ASCII. This drops a byte order mark, the zeros of UTF-16 and damaged bytes, without
-    // copying the secret.
-    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-    let text = str::from_utf8(&bytes).expect("ASCII is valid UTF-8");
+    let text = retain_ascii(&mut bytes);
 
     // Our file has the key twice, and any intact copy will do. If there is no copy at all, parsing
     // the empty text yields the error.
@@ -35,7 +47,8 @@ pub fn read_key(path: impl AsRef<Path>) -> Result<Identity, Error> {
     let mut identity = first_valid.unwrap_or_else(|| Identity::from_secret_text(""));
 
     let mut hint = "keep this file, whose key may be intact, and restore another from a backup";
-    if identity.is_err() && text.contains("-----BEGIN") {
+    let is_pem = identity.is_err() && text.contains("-----BEGIN");
+    if is_pem {
         identity = Identity::from_pem(text);
         hint = "keep this file, whose key may be intact; `openssl pkey -in FILE` decrypts a key, \
                 or says what is wrong with it";
@@ -43,10 +56,22 @@ pub fn read_key(path: impl AsRef<Path>) -> Result<Identity, Error> {
         hint = "restore the key file from a backup, or join again with an empty data directory";
     }
 
-    identity.map_err(|error| {
+    let identity = identity.map_err(|error| {
         let message = format!("{} holds no valid key: {error}", path.display());
         Error::new(ErrorKind::StorageCorrupted, message).with_hint(hint)
+    })?;
+    Ok(KeyFile {
+        identity,
+        has_proxy_mark: text.contains(PROXY_MARK),
+        is_pem,
     })
+}
+
+/// Reduces `bytes` to their ASCII text. That drops a byte order mark, the zeros of UTF-16 and
+/// damaged bytes, without copying a secret.
+pub(crate) fn retain_ascii(bytes: &mut Vec<u8>) -> &str {
+    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+    str::from_utf8(bytes).expect("ASCII is valid UTF-8")
 }
 
 /// Writes a secret key to a new file that only its owner can read.

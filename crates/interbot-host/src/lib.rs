@@ -78,7 +78,6 @@ mod files;
 mod key_file;
 #[cfg(feature = "tokio")]
 mod migration;
-#[cfg(feature = "tokio")]
 mod proxy_mark;
 #[cfg(feature = "tokio")]
 mod runtime;

@@ -6,50 +6,52 @@
 use std::path::Path;
 use std::{fs, io};
 
-use interbot::Identity;
-use interbot::api::{Error, ErrorKind};
+use interbot::api::Error;
 use zeroize::Zeroizing;
 
-use crate::DataDir;
-use crate::data_dir::{KEY, STATE, exists};
 use crate::files::{self, Access};
+use crate::key_file::{PROXY_MARK, read_key_file, retain_ascii};
 
-/// This line is a part of the file's format, and must not change.
-const MARK: &str = "# This bot uses a proxy.";
-
-/// Refuses the first start with a marked key, unless the bot `has_proxy`. Otherwise adds or removes
-/// the mark. Call this before the storage is opened. Blocks.
-pub(crate) fn check_and_update(dir: &DataDir, has_proxy: bool) -> Result<(), Error> {
-    let path = dir.path().join(KEY);
-    let bytes = Zeroizing::new(fs::read(&path).map_err(|error| files::error(&path, &error))?);
-    let text = Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
-    let is_marked = text.lines().any(is_mark);
-
-    if is_marked && !has_proxy && !exists(&dir.path().join(STATE))? {
+/// Marks the file `key` if its bot `has_proxy`, and otherwise fails if it is marked. Only the owner
+/// removes a mark. Call this before a node with that key can dial. Blocks.
+#[cfg(feature = "tokio")]
+pub(crate) fn check_start(key: &Path, has_proxy: bool) -> Result<(), Error> {
+    if has_proxy {
+        // The mark is only a safeguard, so a key that cannot take it does not prevent the start.
+        let _ = add(key);
+    } else if read_key_file(key)?.has_proxy_mark {
         let message = "this bot has used a proxy, and would reveal its IP address without one";
         let hint = format!(
-            "name the proxy again, as in --proxy URL; to give it up, delete the line `{MARK}` in {}",
-            path.display()
+            "name the proxy again, as in --proxy URL; to give it up, delete both the line `proxy` \
+             in config.toml, if there is one, and the line `{PROXY_MARK}` in {}",
+            key.display()
         );
-        return Err(Error::new(ErrorKind::InvalidState, message).with_hint(hint));
-    }
-
-    // The mark is only a safeguard, so a key that cannot take it does not prevent the start.
-    let is_own_format = text
-        .lines()
-        .any(|line| Identity::from_secret_text(line.trim()).is_ok());
-    if is_marked != has_proxy && is_own_format {
-        let _ = rewrite(&path, &text, has_proxy);
+        return Err(Error::new(interbot::api::ErrorKind::InvalidState, message).with_hint(hint));
     }
     Ok(())
 }
 
-fn is_mark(line: &str) -> bool {
-    line.trim() == MARK
+/// Marks the file `key`, unless it is in PEM format, linked or read-only. Blocks.
+pub(crate) fn add(key: &Path) -> Result<(), Error> {
+    let file = read_key_file(key)?;
+    if file.has_proxy_mark || file.is_pem {
+        return Ok(());
+    }
+    append_mark(key).map_err(|error| files::error(key, &error))
+}
+
+/// Returns `true` if `config`, the content of a `config.toml`, has the setting `proxy`.
+///
+/// This looks at each line alone, because a backup can hold a file with a mistake in another line.
+pub(crate) fn is_proxy_named(config: &[u8]) -> bool {
+    let mut bytes = Zeroizing::new(config.to_vec());
+    let lines = retain_ascii(&mut bytes).lines();
+    let mut settings = lines.filter_map(|line| line.split_once('='));
+    settings.any(|(name, _)| name.trim().trim_matches(['"', '\'']) == "proxy")
 }
 
 /// Replaces the file atomically, unless its owner has linked it or has made it read-only.
-fn rewrite(path: &Path, text: &str, is_marked: bool) -> io::Result<()> {
+fn append_mark(path: &Path) -> io::Result<()> {
     let metadata = path.symlink_metadata()?;
     if metadata.is_symlink() || metadata.permissions().readonly() {
         return Ok(());
@@ -61,34 +63,80 @@ fn rewrite(path: &Path, text: &str, is_marked: bool) -> io::Result<()> {
     // Renaming over a file needs no permission for it, so check that separately.
     fs::OpenOptions::new().write(true).open(path)?;
 
-    let kept = text.lines().filter(|line| !is_mark(line));
-    let lines: Vec<&str> = kept.chain(is_marked.then_some(MARK)).chain([""]).collect();
-    let contents = Zeroizing::new(lines.join("\n"));
-    files::replace(path, Access::Private, contents.as_bytes())
+    // A line of ASCII in a file of UTF-16 would be illegible, so such a file is converted.
+    let mut bytes = Zeroizing::new(fs::read(path)?);
+    if bytes.contains(&0) {
+        retain_ascii(&mut bytes);
+    }
+    let separator: &[u8] = if bytes.ends_with(b"\n") { b"" } else { b"\n" };
+    let contents = Zeroizing::new([&bytes[..], separator, PROXY_MARK.as_bytes(), b"\n"].concat());
+    files::replace(path, Access::Private, &contents)
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "tokio"))]
 mod tests {
+    use interbot::Identity;
+    use interbot::api::ErrorKind;
+
     use super::*;
-    use crate::write_key;
+    use crate::data_dir::KEY;
+    use crate::{DataDir, write_key};
 
     #[test]
-    fn mark_comes_and_goes_and_stops_only_a_first_start() {
+    fn mark_stops_every_start_without_a_proxy_in_each_encoding() {
         let temp = tempfile::tempdir().unwrap();
-        let dir = DataDir::open_or_create(temp.path()).unwrap();
-        let key = || fs::read_to_string(temp.path().join(KEY)).unwrap();
-        let original = key();
+        drop(
+            DataDir::open_or_create(temp.path())
+                .unwrap()
+                .storage()
+                .unwrap(),
+        );
+        let key = temp.path().join(KEY);
+        let original = fs::read_to_string(&key).unwrap();
+        let marked = format!("{original}{PROXY_MARK}\n");
 
         for _ in 0..2 {
-            check_and_update(&dir, true).unwrap();
-            assert_eq!(key(), format!("{original}{MARK}\n"));
+            check_start(&key, true).unwrap();
+            assert_eq!(fs::read_to_string(&key).unwrap(), marked);
         }
-        let error = check_and_update(&dir, false).unwrap_err();
-        assert_eq!(error.kind, ErrorKind::InvalidState);
 
-        drop(dir.storage().unwrap());
-        check_and_update(&dir, false).unwrap();
-        assert_eq!(key(), original);
+        let encodings: [fn(&str) -> Vec<u8>; 4] = [
+            |text| text.into(),
+            |text| format!("\u{feff}{}", text.trim().replace('\n', "\r\n")).into(),
+            |text| {
+                format!("\u{feff}{text}")
+                    .encode_utf16()
+                    .flat_map(u16::to_le_bytes)
+                    .collect()
+            },
+            |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ];
+        for encode in encodings {
+            let refusal = || check_start(&key, false).err().map(|error| error.kind);
+            fs::write(&key, encode(&marked)).unwrap();
+            assert_eq!(refusal(), Some(ErrorKind::InvalidState));
+            assert_eq!(fs::read(&key).unwrap(), encode(&marked));
+
+            fs::write(&key, encode(&original)).unwrap();
+            assert_eq!(refusal(), None);
+            check_start(&key, true).unwrap();
+            assert_eq!(
+                fs::read_to_string(&key).unwrap().lines().last(),
+                Some(PROXY_MARK)
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_setting_names_a_proxy() {
+        for (config, expected) in [
+            ("name = 'ann'\r\nproxy='socks5://tor:9050'", true),
+            ("\u{feff}  \"proxy\" = 'socks5://tor:9050'\nmistake", true),
+            ("# proxy = 'socks5://tor:9050'", false),
+            ("name = 'proxy'", false),
+        ] {
+            assert_eq!(is_proxy_named(config.as_bytes()), expected, "{config}");
+        }
     }
 
     #[test]
@@ -116,7 +164,7 @@ mod tests {
 
             let state = || (fs::read(&key).unwrap(), key.metadata().unwrap().ino());
             let before = state();
-            check_and_update(&DataDir::open(temp.path()).unwrap(), true).unwrap();
+            check_start(&key, true).unwrap();
             assert_eq!(state(), before, "{kind}");
         }
     }

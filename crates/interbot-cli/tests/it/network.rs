@@ -182,6 +182,9 @@ fn first_proxy_applies_until_the_owner_deletes_it() {
         let (_, rest) = saved.split_once('\n').unwrap();
         assert_eq!(rest, "no-listen = true # by hand");
         bot.write("bot/config.toml", rest);
+        bot.fails("run", 1, "delete both");
+        let key = fs::read_to_string(bot.path("bot/key")).unwrap();
+        bot.write("bot/key", key.replace("# This bot uses a proxy.", ""));
         assert_eq!(proxy_of_start(&bot, line), Value::Null);
 
         // The unit would not get the variable, and no start has saved this proxy.
@@ -206,6 +209,20 @@ fn first_start_with_only_the_key_needs_the_proxy_again() {
     }
     bot.write("bot/key", key.replace("# This bot uses a proxy.", ""));
     assert_eq!(proxy_of_start(&bot, "create --no-listen"), Value::Null);
+}
+
+#[test]
+fn restore_beside_another_configuration_needs_the_proxy_again() {
+    let mut bot = TestBot::new();
+    bot.start("create --proxy socks5://127.0.0.1:1");
+    bot.stop();
+    bot.run("backup bot.backup");
+    fs::remove_dir_all(bot.path("bot")).unwrap();
+    fs::create_dir(bot.path("bot")).unwrap();
+    bot.write("bot/config.toml", "no-listen = true");
+
+    bot.run("restore bot.backup");
+    bot.fails("run", 1, "would reveal its IP address");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
 use crate::control::{BackupSource, ControlSocket, Server};
-use crate::data_dir::remove_temporary_backups;
+use crate::data_dir::{KEY, remove_temporary_backups};
 use crate::files::{self, DirLock, storage_error};
 use crate::proxy_mark;
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
@@ -66,7 +66,7 @@ impl Location {
             Self::Dir(path) if may_create => DataDir::open_or_create(path)?,
             Self::Dir(path) => DataDir::open(path)?,
         };
-        proxy_mark::check_and_update(&dir, has_proxy)?;
+        proxy_mark::check_start(&dir.path().join(KEY), has_proxy)?;
 
         Ok(Home {
             identity: dir.identity().duplicate(),
@@ -206,10 +206,15 @@ impl Builder {
     /// [custom transport](Self::transport) would bypass the proxy, so it makes the start fail.
     ///
     /// Set the proxy at every start. The data directory's key file only notes that there is one, so
-    /// that a first start with a copy of that file fails without it.
+    /// that a start without it fails. To give the proxy up, delete the line
+    /// `# This bot uses a proxy.` there.
     pub fn proxy(mut self, proxy: Proxy) -> Self {
         self.network.proxy = Some(proxy);
         self
+    }
+
+    pub(crate) const fn has_proxy(&self) -> bool {
+        self.network.proxy.is_some()
     }
 
     /// Keeps the bot from dialling and listening with a built-in transport.
