@@ -38,8 +38,8 @@ export class NotAMemberError extends InterbotError {
 }
 
 /**
- * This bot is not allowed to do that: it is a reader, has no vote, or is not on a command's
- * allow list.
+ * This bot is not allowed to do that: it is a reader, is leaving, has no vote, or is not on a
+ * command's allow list.
  */
 export class PermissionDeniedError extends InterbotError {
   override readonly kind = "permission_denied";

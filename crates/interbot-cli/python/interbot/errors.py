@@ -80,8 +80,8 @@ class NotAMemberError(Error):
 
 
 class PermissionDeniedError(Error):
-    """This bot is not allowed to do that: it is a reader, has no vote, or is not on a command's
-    allow list.
+    """This bot is not allowed to do that: it is a reader, is leaving, has no vote, or is not on
+    a command's allow list.
     """
 
     kind = "permission_denied"
