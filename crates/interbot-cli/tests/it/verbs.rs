@@ -319,6 +319,9 @@ fn message_without_a_link_and_parent_that_is_no_member_cause_warnings() {
 #[cfg(target_os = "linux")]
 fn interrupted_command_is_cancelled_or_says_that_it_is_too_late() {
     use rustix::process::{Pid, Signal, kill_process};
+
+    use crate::support::{PROGRAM, isolated};
+
     let signal = |process: &Process, signal| {
         kill_process(Pid::from_child(&process.child), signal).unwrap();
     };
@@ -333,7 +336,12 @@ fn interrupted_command_is_cancelled_or_says_that_it_is_too_late() {
         ("leave --yes", false, "has not left"),
         ("leave --yes --force", true, "has submitted its departure"),
     ] {
-        let mut command = bob.spawn(line);
+        // The tests may run as a background job, which ignores the signal.
+        let mut command = Process::spawn(
+            isolated("env", &bob.path(""))
+                .args(["--default-signal=INT", PROGRAM, "-d", "bot"])
+                .args(line.split(' ')),
+        );
         let leaving = || bob.json("status")["leaving"].take();
         wait_until(|| leaving()["is_pending"] == is_pending);
         signal(&command, Signal::INT);
