@@ -387,7 +387,11 @@ async fn increment(
     let (converted, _) = stored_entry(namespace, MergeKind::Counter, key, &Json::encode(&amount)?)?;
 
     // A listed counter keeps its key, even if the chat would spell it differently.
-    let is_listed = client.request(api::GetCounter::new(namespace, key)).await? != 0;
+    let scan = api::ScanCounters::new(namespace)
+        .with_prefix(key)
+        .with_limit(1);
+    let first = client.request(scan).await;
+    let is_listed = first.is_ok_and(|page| page.items.iter().any(|it| it.key == key));
     let key = if is_listed { key.into() } else { converted };
 
     if let Some(seen) = seen {

@@ -93,6 +93,7 @@ fn entry_for_the_chat_is_normalised_or_refused() {
         (put("chat-karma", "2", true), "only the kind counter"),
         (karma("Tea"), "tea is now 2."),
         (karma("kim:"), "kim: is now 9."),
+        (karma("joe\t"), "joe is now 2."),
     ] {
         let (_, response) = http(&address, "POST /action", &token, &action.to_string());
         assert!(response.contains(expected), "{action}: {response}");
