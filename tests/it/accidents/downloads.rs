@@ -69,13 +69,13 @@ async fn write(bot: &Bot, namespace: &str, key: u64, len: usize) {
     bot.map(namespace).put(&key, &value).await.unwrap();
 }
 
-async fn write_all(bot: &Bot, namespace: &str, count: u64, len: usize) {
+pub(super) async fn write_all(bot: &Bot, namespace: &str, count: u64, len: usize) {
     for key in 0..count {
         write(bot, namespace, key, len).await;
     }
 }
 
-async fn count_of(bot: &Bot, namespace: &str) -> u64 {
+pub(super) async fn count_of(bot: &Bot, namespace: &str) -> u64 {
     bot.map::<String>(namespace).len("").await.unwrap()
 }
 

@@ -12,6 +12,7 @@ mod readiness;
 mod responses;
 mod restores;
 mod slow_lines;
+mod unequal_neighbours;
 
 use std::time::Duration;
 

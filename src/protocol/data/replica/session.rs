@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::DataMessageError;
 use super::events::DataEvent;
+use super::pace::Pace;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
@@ -34,11 +35,8 @@ const CONTENDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// progress. It keeps a deliberately slow peer from blocking synchronisation.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time added to a sync session's deadline for each byte of an accepted entry and its blob. A
-/// session that delivers 100 kB/s thus never makes way for another.
+/// session that delivers 100 kB/s thus makes way only for a neighbour that has the data too.
 const TIME_PER_BYTE: Duration = Duration::from_micros(10);
-/// Further time for each of the first [`EARLY_ENTRIES`], which arrive while the window is opening.
-const TIME_PER_EARLY_ENTRY: Duration = Duration::from_millis(20);
-const EARLY_ENTRIES: u64 = 250;
 /// Maximum time by which progress extends a sync session's time limit (D-14). A Byzantine responder
 /// can sign any number of entries. An honest one delivers the rest in the next session.
 const MAX_EXTENSION: Duration = Duration::from_secs(600);
@@ -66,8 +64,9 @@ pub(super) struct SyncSession {
     /// Time by which the session's progress has extended its time limit.
     extension: Duration,
     last_activity: Instant,
-    /// Number of entries from this sync session that the local store has accepted.
-    accepted: u64,
+    pace: Pace,
+    /// Set once the session only waits for its outstanding responses, in order to make way.
+    drain_until: Option<Instant>,
     /// `true` if the local store did not accept an entry from this sync session, in which case the
     /// two replicas still differ when the session completes.
     has_rejected: bool,
@@ -85,6 +84,7 @@ impl SyncSession {
         peer: BotId,
         remote_entries: Option<u64>,
         window: u64,
+        round_trip: Duration,
         store: &mut EntryStore,
     ) -> (Self, Vec<Bytes>) {
         // The first sketch is sized for the difference of the entry counts. Without an announced
@@ -115,7 +115,8 @@ impl SyncSession {
             started_at: now,
             extension: Duration::ZERO,
             last_activity: now,
-            accepted: 0,
+            pace: Pace::new(round_trip, remote.saturating_sub(local)),
+            drain_until: None,
             has_rejected: false,
             refused_until: None,
             reported_progress: 0,
@@ -136,7 +137,16 @@ impl SyncSession {
     }
 
     pub(super) const fn accepted(&self) -> u64 {
-        self.accepted
+        self.pace.accepted()
+    }
+
+    pub(super) const fn pace(&self) -> &Pace {
+        &self.pace
+    }
+
+    /// Returns the number of local entries that the latest comparison of the whole trees states.
+    pub(super) fn stated_count(&self) -> u32 {
+        self.initiator.stated_count()
     }
 
     /// Returns the session's time limit: `base` plus the extensions for progress.
@@ -147,7 +157,7 @@ impl SyncSession {
     /// Returns the time limit that applies while another neighbour is waiting.
     fn contended_deadline(&self) -> Instant {
         let deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
-        match self.accepted {
+        match self.accepted() {
             0 => deadline,
             _ => deadline.min(self.last_activity + CONTENDED_RESPONSE_TIMEOUT),
         }
@@ -158,15 +168,30 @@ impl SyncSession {
             .min(self.last_activity + RESPONSE_TIMEOUT)
     }
 
-    /// Returns the next time at which the session may expire. The shorter limit applies only if
-    /// another neighbour is waiting, so it needs one wake-up to check that.
+    /// Returns the next time at which the session may end. The shorter limits apply only if another
+    /// neighbour is waiting, so each needs one wake-up to check that.
     pub(super) fn wake_at(&self, now: Instant) -> Instant {
-        let contended_deadline = self.contended_deadline();
-        if contended_deadline > now {
-            contended_deadline.min(self.expires_at())
-        } else {
-            self.expires_at()
-        }
+        let limits = [
+            Some(self.contended_deadline()),
+            self.pace.turn_ends_at(),
+            self.drain_until,
+        ];
+        let ahead = limits.into_iter().flatten().filter(|at| *at > now);
+        ahead.fold(self.expires_at(), Instant::min)
+    }
+
+    /// Stops requesting, so that the session can make way without wasting the responses that are
+    /// under way. It waits for them no longer than for a silent responder.
+    pub(super) fn drain(&mut self, now: Instant) {
+        self.initiator.pause();
+        self.drain_until
+            .get_or_insert(now + CONTENDED_RESPONSE_TIMEOUT);
+    }
+
+    /// Returns `true` if the session has stopped requesting, and has nothing more to wait for.
+    pub(super) fn is_drained(&self, now: Instant) -> bool {
+        self.drain_until
+            .is_some_and(|until| until <= now || self.initiator.is_drained())
     }
 
     /// Returns `true` if the responder is silent or too slow (D-14). `is_contended` says whether
@@ -229,6 +254,7 @@ impl SyncSession {
             .handle_response(store, response, &mut requests)
             .map_err(|_| DataMessageError::Malformed)?;
         self.outcome = progress.outcome;
+        self.pace.set_estimate(progress.expected);
         Ok((progress, requests))
     }
 
@@ -246,13 +272,10 @@ impl SyncSession {
         })
     }
 
-    pub(super) fn on_entry_accepted(&mut self, signed: &SignedEntry) {
-        self.accepted += 1;
+    pub(super) fn on_entry_accepted(&mut self, now: Instant, signed: &SignedEntry) {
+        self.pace.on_entry_accepted(now);
         let blob_length = signed.blob().map_or(0, |blob| blob.length);
         self.extension += TIME_PER_BYTE * (signed.bytes().len() as u32 + blob_length);
-        if self.accepted <= EARLY_ENTRIES {
-            self.extension += TIME_PER_EARLY_ENTRY;
-        }
     }
 
     pub(super) const fn on_entry_rejected(&mut self) {

@@ -16,6 +16,9 @@
 //! 3. Most of those 0.7 s were distance. The gap of 0.1 s between the two blobs shows the real
 //!    rate, 160 kB/s, and the window becomes 256 kB. Ann requests all the rest.
 //!
+//! On an idle link, the first gap begins a round trip after the request. A window that holds only one
+//! blob can thus grow too.
+//!
 //! A gap also looks short if a proxy or a lost packet has held messages back, so it counts for at
 //! most [`MAX_GAIN`] times what has been proven.
 
@@ -57,13 +60,16 @@ pub(super) struct DownloadWindow {
     is_measured: bool,
     /// The delay of a response that does not wait behind others.
     base_delay: Duration,
+    /// The part of that which is distance: the shortest delay of the handshake and any response.
+    round_trip: Duration,
     /// Total length of all responses.
     received: u64,
     /// When a response last arrived.
     arrived_at: Instant,
     /// Total length of the responses that arrived at that instant.
     arrived_bytes: u64,
-    /// The time between that instant and the arrival before.
+    /// The time in which they were transmitted: since the arrival before or, if that is later, a
+    /// round trip after the request.
     gap: Duration,
     /// The comparisons that await their responses, which come in order. Each has the length of the
     /// requests that its response acknowledges.
@@ -78,6 +84,7 @@ impl Default for DownloadWindow {
             bytes: INITIAL_BYTES,
             is_measured: false,
             base_delay: Duration::ZERO,
+            round_trip: Duration::ZERO,
             received: 0,
             arrived_at: Instant::ZERO,
             arrived_bytes: 0,
@@ -99,6 +106,15 @@ impl DownloadWindow {
 
     pub(super) const fn base_delay(&self) -> Duration {
         self.base_delay
+    }
+
+    pub(super) const fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
+    /// Sets the round-trip time that the handshake has measured.
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip.min(MAX_BASE_DELAY);
     }
 
     /// Returns how long the link takes to transmit `len` bytes. Until it has been measured, it
@@ -132,8 +148,10 @@ impl DownloadWindow {
             self.base_delay = delay.min(MAX_BASE_DELAY);
         }
 
+        self.round_trip = self.round_trip.min(delay);
+
         if now > self.arrived_at {
-            self.gap = now.since(self.arrived_at);
+            self.gap = now.since(self.arrived_at.max(ticket.at + self.round_trip));
             self.arrived_at = now;
             self.arrived_bytes = 0;
         }

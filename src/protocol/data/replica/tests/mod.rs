@@ -179,8 +179,15 @@ fn upload(signed: &SignedEntry) -> DataMessage {
 
 /// Returns the request with which an empty replica compares the whole trees.
 fn comparison() -> DataMessage {
-    let (_, mut requests) =
-        SyncSession::start(at(0), ANN, id(0), None, u64::MAX, &mut store_with(&[]));
+    let (_, mut requests) = SyncSession::start(
+        at(0),
+        ANN,
+        id(0),
+        None,
+        u64::MAX,
+        Duration::ZERO,
+        &mut store_with(&[]),
+    );
     DataMessage::SyncRequest(requests.remove(0))
 }
 

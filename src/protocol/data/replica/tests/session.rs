@@ -12,6 +12,7 @@ fn start(local_entries: u64, remote_entries: u64) -> (SyncSession, Vec<Bytes>) {
         id(1),
         Some(remote_entries),
         u64::MAX,
+        Duration::ZERO,
         &mut store,
     )
 }
@@ -36,17 +37,54 @@ fn session_expires_if_it_is_contended_silent_or_too_long() {
 fn progress_extends_a_session_by_ten_minutes_at_most() {
     let (mut session, _) = start(0, 0);
     let signed = entry(1, 0, "a", &zeros(60_000));
-    session.on_entry_accepted(&signed);
+    session.on_entry_accepted(at(0), &signed);
     assert_expires_at(&session, 5_000, true);
     session.touch(at(9_000));
-    assert!(!session.is_expired(at(10_621), true) && session.is_expired(at(10_622), true));
+    assert!(!session.is_expired(at(10_601), true) && session.is_expired(at(10_602), true));
 
     for _ in 0..1_000 {
-        session.on_entry_accepted(&signed);
+        session.on_entry_accepted(at(0), &signed);
     }
     assert_expires_at(&session, 14_000, true);
     session.touch(at(609_000));
     assert_expires_at(&session, 610_000, true);
+}
+
+#[test]
+fn session_waits_five_seconds_for_its_responses_before_it_makes_way() {
+    let (mut session, _) = start(0, 1_000);
+    assert!(!session.is_drained(at(9_000)));
+    session.drain(at(1_000));
+    session.drain(at(2_000));
+    assert_eq!(session.wake_at(at(2_000)), at(6_000));
+    assert!(!session.is_drained(at(5_999)) && session.is_drained(at(6_000)));
+}
+
+///
+#[test]
+fn comparison_waits_only_if_it_states_far_more_entries_itself() {
+    let notes = Vec::from_iter((0..100).map(|key| note(&key.to_string())));
+    for (entries, is_deferred) in [(&notes[..], true), (&notes[..3], false)] {
+        // Ann announces 100 entries. A removal may have voided most of them since.
+        let mut bot = Bot::linked();
+        bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+        bot.replica.start_session(ANN);
+
+        let mut store = store_with(entries);
+        let (_, mut requests) = SyncSession::start(
+            at(0),
+            ANN,
+            id(0),
+            None,
+            u64::MAX,
+            Duration::ZERO,
+            &mut store,
+        );
+        let request = DataMessage::SyncRequest(requests.remove(0));
+        bot.receive(ANN, request).unwrap();
+        let is_response = |it: &DataMessage| matches!(it, DataMessage::SyncResponse(_));
+        assert_eq!(bot.sent(ANN).iter().any(is_response), !is_deferred);
+    }
 }
 
 #[test]

@@ -23,6 +23,14 @@ fn gap_between_two_responses_shows_the_rate_of_a_distant_neighbour() {
 }
 
 #[test]
+fn single_response_shows_the_rate_if_the_round_trip_is_known() {
+    // 16 kB take 1 s, and the horizon is 2.6 s.
+    let mut window = DownloadWindow::default();
+    window.set_round_trip(SECOND * 6 / 10);
+    assert_eq!(download(&mut window, 5_000, 16_000, &[1_600]), 41);
+}
+
+#[test]
 fn window_exceeds_neither_eight_times_the_proven_rate_nor_4_mib() {
     let mut window = DownloadWindow::default();
     assert_eq!(download(&mut window, 0, 16_000, &[1_000, 1_001]), 511);
