@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::neighbours::{SyncCandidate, is_far_more};
+use super::neighbour_roots::{SyncCandidate, is_far_more};
 use super::receive::EntryOrigin;
 use super::round::SessionEnd;
 use super::session::SyncSession;
@@ -27,11 +27,11 @@ impl Replica {
     }
 
     pub(super) fn start_session(&mut self, link: LinkId) {
-        let Some(peer) = self.neighbours.id(link) else {
+        let Some(peer) = self.roots.id(link) else {
             return;
         };
         let now = self.now.instant;
-        let entries = self.neighbours.summary(link).map(|summary| summary.entries);
+        let entries = self.roots.summary(link).map(|summary| summary.entries);
         let room = self.fetchers.room(link);
         let mut round_trip = Duration::ZERO;
         if let Some(window) = self.fetchers.window_mut(link) {
@@ -44,11 +44,11 @@ impl Replica {
 
         // An aborted session may have left GC markers behind. Discard them, because the entries
         // that they were waiting for may never have arrived (E-9.3).
-        if let Some(peer) = self.peers.get_mut(&link) {
+        if let Some(peer) = self.requests.get_mut(&link) {
             peer.take_markers(EntryOrigin::Session);
         }
 
-        self.neighbours.on_session_started(now, link);
+        self.roots.on_session_started(now, link);
         self.queues.clear_sync_requests(link);
         self.send_sync_requests(link, requests);
     }
@@ -67,7 +67,7 @@ impl Replica {
         link: LinkId,
         response: Bytes,
     ) -> Result<(), DataMessageError> {
-        if let Some(peer) = self.peers.get_mut(&link)
+        if let Some(peer) = self.requests.get_mut(&link)
             && peer.flushes.handle_response(&response)
         {
             return Ok(());
@@ -137,7 +137,7 @@ impl Replica {
         let (progress, requests) = session.handle_response(&mut store, response, room)?;
         let event = session.progress_event(&progress);
         // A resumed download can spend many responses on subtrees that are complete.
-        self.neighbours.on_progress();
+        self.roots.on_progress();
 
         // A pass over the tree is complete once all differences have been delivered. The initiator
         // then either ends the session, or compares the whole trees again (D-12).
@@ -181,7 +181,7 @@ impl Replica {
             return self.finish_session(end);
         }
 
-        let mut untried = self.neighbours.candidates(now, self.entry_count());
+        let mut untried = self.roots.candidates(now, self.entry_count());
         untried.retain(|other| other.id != session.peer() && self.round.is_untried(&other.id));
         untried.retain(|other| !self.is_outpaced(other.link));
         let is_behind_pace = session.pace().turn_ends_at().is_some_and(|at| at <= now)
@@ -232,7 +232,7 @@ impl Replica {
 
         self.round
             .on_session_ended(self.now.instant, session.peer(), end);
-        self.neighbours
+        self.roots
             .on_session_ended(self.now.instant, link, outcome, accepted);
 
         // Future entries are not yet missing.
@@ -254,7 +254,7 @@ impl Replica {
         // is safe only after a complete session: an aborted one may have missed entries that this
         // bot would accept. If none was refused, the date 0 ends an earlier suspension.
         if outcome != SyncOutcome::Aborted {
-            self.neighbours
+            self.roots
                 .set_refused_until(link, session.refused_until().unwrap_or_default());
         }
 
@@ -267,7 +267,7 @@ impl Replica {
         // A neighbour with another quota can hold entries that this bot never accepts. If the
         // session did not converge, the replicas really differ, and the confirmation from an
         // earlier round no longer holds. A round in progress counts the outcome itself.
-        if self.neighbours.has_other_quota(link)
+        if self.roots.has_other_quota(link)
             && outcome != SyncOutcome::Converged
             && self.round.is_idle()
             && self.round.confirmations().is_some()

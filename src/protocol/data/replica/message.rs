@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::root_query::{RootQuery, RootReport, RootSummary};
+use super::query_messages::{RootQuery, RootReport, RootSummary};
 use crate::identity::BotId;
 use crate::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
 use crate::protocol::data::{Quota, ValueHash};

@@ -4,7 +4,7 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
 
-use super::root_query::{RootQuery, RootQueryId};
+use super::query_messages::{RootQuery, RootQueryId};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;

@@ -1,11 +1,11 @@
 //! The sync sessions that neighbours initiate: answering their comparisons, and merging their
-//! uploads. `peers` queues those.
+//! uploads. `neighbour_requests` queues those.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::neighbours::is_far_more;
+use super::neighbour_roots::is_far_more;
 use super::receive::EntryOrigin;
 use super::{DataMessageError, Replica};
 use crate::ids::LinkId;
@@ -27,7 +27,7 @@ impl Replica {
         // The response to a flush request waits for the disk. Every input drains the store,
         // so the latest write covers the whole tree.
         if request == sync::flush_request()
-            && let Some(peer) = self.peers.get_mut(&link)
+            && let Some(peer) = self.requests.get_mut(&link)
             && let Ok(SyncReply::Send(response)) = sync::respond(&mut self.store, &request)
         {
             self.out.request_flush();
@@ -36,8 +36,8 @@ impl Replica {
             return Ok(());
         }
 
-        self.neighbours.on_sync_request(self.now.instant, link);
-        let peer = self.peers.get_mut(&link);
+        self.roots.on_sync_request(self.now.instant, link);
+        let peer = self.requests.get_mut(&link);
         if !peer.is_some_and(|peer| peer.enqueue_request(request, kind)) {
             debug!(?link, ?kind, "dropping sync request: queue is full");
             return Err(DataMessageError::Dropped);
@@ -49,11 +49,11 @@ impl Replica {
     /// and storage allow.
     pub(super) fn merge_uploads(&mut self) {
         let now = self.now.instant;
-        let uploaders = self.peers.iter().filter(|(_, peer)| peer.has_uploads());
+        let uploaders = self.requests.iter().filter(|(_, peer)| peer.has_uploads());
         for link in uploaders.map(|(link, _)| *link).collect::<Vec<_>>() {
             while !self.out.is_storage_behind()
                 && !self.fetchers.is_congested(link)
-                && let Some(peer) = self.peers.get_mut(&link)
+                && let Some(peer) = self.requests.get_mut(&link)
                 && let Some(upload) = peer.next_upload(now)
             {
                 // An upload has no response, so `respond` only decodes its entries.
@@ -75,7 +75,7 @@ impl Replica {
 
         // A neighbour ends its uploads by comparing the whole trees. Before that is answered, merge
         // the GC markers that were waiting for the rest of the upload (E-9.3).
-        let finished = self.peers.iter().filter(|(link, peer)| {
+        let finished = self.requests.iter().filter(|(link, peer)| {
             let awaits_blobs = self.fetchers.has_waiting_sync_entries(**link);
             peer.has_finished_uploading(awaits_blobs)
         });
@@ -96,7 +96,10 @@ impl Replica {
         let session = self.session.as_ref().filter(|it| it.link() == link);
         session.is_some_and(|session| {
             let local = self.entry_count().max(session.stated_count().into());
-            let remote = self.peers.get(&link).and_then(|peer| peer.stated_count());
+            let remote = self
+                .requests
+                .get(&link)
+                .and_then(|peer| peer.stated_count());
             remote.is_some_and(|remote| is_far_more(remote.into(), local))
         })
     }
@@ -105,7 +108,7 @@ impl Replica {
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
         let is_fetching = self.defers_comparison(link);
         let has_room = self.queues.has_room_for_response(link);
-        if let Some(peer) = self.peers.get_mut(&link)
+        if let Some(peer) = self.requests.get_mut(&link)
             && let Some(request) = peer.next_request(now, is_fetching, has_room)
             && let Ok(SyncReply::Send(response)) = sync::respond(&mut self.store, &request)
         {

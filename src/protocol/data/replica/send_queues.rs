@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::message::DataMessage;
 use super::push::{Outgoing, PushQueue};
-use super::root_query::RootSummary;
+use super::query_messages::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;

@@ -34,8 +34,8 @@ fn sync_session_does_not_time_out_merely_because_link_is_slow() {
     while sim.replica(1).status().entries < 2_000 {
         sim.run_for(SECOND);
         let replica = sim.replica(0);
-        for link in replica.peers.keys() {
-            assert_eq!(replica.neighbours.aborted_sessions(*link), 0);
+        for link in replica.requests.keys() {
+            assert_eq!(replica.roots.aborted_sessions(*link), 0);
         }
         assert!(sim.net.now() < 300 * SECOND, "{}", sim.describe());
     }

@@ -83,13 +83,13 @@ fn new_session_discards_the_requests_and_markers_of_an_aborted_one() {
     let mut bot = Bot::linked();
     bot.replica.start_session(ANN);
     bot.replica
-        .peers
+        .requests
         .get_mut(&ANN)
         .unwrap()
         .hold_marker(marker(2, 1), EntryOrigin::Session);
     bot.replica.start_session(ANN);
     assert_eq!(bot.sent(ANN), [comparison()]);
-    assert!(!bot.replica.peers[&ANN].holds_marker_of(&id(3)));
+    assert!(!bot.replica.requests[&ANN].holds_marker_of(&id(3)));
 }
 
 /// E-9.3
@@ -100,7 +100,7 @@ fn held_marker_is_merged_neither_during_a_pass_nor_after_an_aborted_one() {
     for is_honest in [true, false] {
         let mut bot = Bot::linked();
         bot.replica.start_session(ANN);
-        let peer = bot.replica.peers.get_mut(&ANN).unwrap();
+        let peer = bot.replica.requests.get_mut(&ANN).unwrap();
         peer.hold_marker(marker(2, 1), EntryOrigin::Session);
 
         // The first response only shows that many entries are missing. The next ones list them.
@@ -124,7 +124,7 @@ fn held_marker_is_merged_neither_during_a_pass_nor_after_an_aborted_one() {
 
 #[test]
 fn held_markers_are_released_by_origin() {
-    let mut peer = DataPeer::new(at(0));
+    let mut peer = NeighbourRequests::new(at(0));
     let [uploaded, fetched] = [1, 2].map(|author| entry(author, 0, "a", b""));
     peer.hold_marker(uploaded.clone(), EntryOrigin::Upload);
     peer.hold_marker(fetched.clone(), EntryOrigin::Session);

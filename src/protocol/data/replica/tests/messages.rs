@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::crypto::{RustCrypto, sha256};
+use crate::protocol::data::replica::query_messages::RootQueryId;
 use crate::protocol::data::replica::query_routing::is_sampled;
-use crate::protocol::data::replica::root_query::RootQueryId;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::{EntryVersion, sync};
 use crate::wire::{CborWriter, FixedReader};

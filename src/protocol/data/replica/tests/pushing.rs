@@ -408,11 +408,11 @@ fn muted_link_gets_roots_until_they_cover_the_skipped_entries() {
     bot.receive(ANN, push_of(&entry(3, 9_999, "b", b"")))
         .unwrap();
     for ms in [10_000, 20_000] {
-        assert_eq!(bot.replica.neighbours.announce_at(), at(ms));
+        assert_eq!(bot.replica.roots.announce_at(), at(ms));
         bot.wait_until(ms);
         assert!(matches!(bot.sent(BOB)[..], [DataMessage::Status(_)]));
     }
-    assert_eq!(bot.replica.neighbours.announce_at(), at(80_000));
+    assert_eq!(bot.replica.roots.announce_at(), at(80_000));
 }
 
 ///
@@ -425,7 +425,7 @@ fn announcement_is_neither_repeated_nor_hastened_without_a_muted_link() {
 
     bot.wait_until(60_000);
     assert_eq!(bot.sent(ANN), []);
-    assert_eq!(bot.replica.neighbours.announce_at(), at(120_000));
+    assert_eq!(bot.replica.roots.announce_at(), at(120_000));
 }
 
 #[test]

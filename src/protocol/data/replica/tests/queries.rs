@@ -1,8 +1,8 @@
 //! Which root queries and reports are accepted and routed.
 
 use super::*;
-use crate::protocol::data::replica::queries::QueryVerdict;
 use crate::protocol::data::replica::query_routing::{NextHop, QueryCheck, QueryRouter, is_sampled};
+use crate::protocol::data::replica::query_validation::QueryVerdict;
 
 fn queries() -> RootQueries {
     RootQueries::new(Arc::new(InsecureCrypto), Identity::numbered(0), community())

@@ -1,7 +1,7 @@
 //! The timing and the evaluation of a round.
 
 use super::*;
-use crate::protocol::data::replica::neighbours::SyncCandidate;
+use crate::protocol::data::replica::neighbour_roots::SyncCandidate;
 use crate::protocol::data::replica::round::SyncRoundStep::{
     self, CollectReports, Evaluate, Query, Wait,
 };

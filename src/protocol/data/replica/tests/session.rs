@@ -159,10 +159,7 @@ fn session_ends_with_a_status_unless_it_found_no_difference() {
         let mut bot = Bot::synchronised();
         let sent = bot.fetch(&[entry(author, 1, "a", b"")]);
         assert!(matches!(sent[..], [DataMessage::Status(_)]), "{sent:?}");
-        assert_eq!(
-            bot.replica.neighbours.next_session_at().is_some(),
-            is_retried
-        );
+        assert_eq!(bot.replica.roots.next_session_at().is_some(), is_retried);
         assert!(bot.is_synchronised());
     }
 }
@@ -197,10 +194,7 @@ fn session_converges_only_once_its_blobs_have_arrived() {
         bot.receive(ANN, DataMessage::Blobs(vec![fragment(blob, 0, len)]))
             .unwrap();
         assert_eq!(bot.session_link(), None);
-        assert_eq!(
-            bot.replica.neighbours.next_session_at().is_some(),
-            is_retried
-        );
+        assert_eq!(bot.replica.roots.next_session_at().is_some(), is_retried);
     }
 }
 
@@ -255,9 +249,9 @@ fn closed_link_leaves_no_state_and_ends_no_other_session() {
     assert_eq!(bot.session_link(), Some(BOB));
 
     let mut replica = bot.replica;
-    assert!(!replica.peers.contains_key(&ANN) && !replica.servers.contains_key(&ANN));
+    assert!(!replica.requests.contains_key(&ANN) && !replica.servers.contains_key(&ANN));
     assert!(!replica.queues.is_any_muted());
-    assert_eq!(replica.neighbours.id(ANN), None);
+    assert_eq!(replica.roots.id(ANN), None);
     assert_eq!(replica.status().missing_blobs, 0);
 }
 
@@ -297,7 +291,7 @@ fn refused_upload_does_not_count_against_the_own_session_on_its_link() {
 
     bot.round_trip(&mut store_with(&[]));
     assert_eq!(bot.session_link(), None);
-    assert_eq!(bot.replica.neighbours.next_session_at(), None);
+    assert_eq!(bot.replica.roots.next_session_at(), None);
 }
 
 #[test]

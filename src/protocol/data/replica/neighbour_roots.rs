@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use super::events::ReplicaDivergence;
 use super::message::DataMessage;
-use super::root_query::RootSummary;
+use super::query_messages::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::data::clock::is_future;
@@ -57,7 +57,7 @@ const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 const SESSION_IDLE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-struct DataNeighbour {
+struct NeighbourRoot {
     id: BotId,
     /// The neighbour's latest STATUS. It is `None` for a neighbour that does not replicate data.
     summary: Option<RootSummary>,
@@ -119,7 +119,7 @@ pub(super) const fn is_far_more(entries: u64, other: u64) -> bool {
     entries > other.saturating_add(MAX_ENTRIES_IN_FLIGHT)
 }
 
-impl DataNeighbour {
+impl NeighbourRoot {
     fn has_far_more(&self, local_entries: u64) -> bool {
         self.summary
             .is_some_and(|summary| is_far_more(summary.entries, local_entries))
@@ -187,9 +187,9 @@ pub(super) struct SyncCandidate {
 
 /// What this bot knows about the replicas of its neighbours.
 #[derive(Debug)]
-pub(super) struct DataNeighbours {
+pub(super) struct NeighbourRoots {
     local_id: BotId,
-    links: BTreeMap<LinkId, DataNeighbour>,
+    links: BTreeMap<LinkId, NeighbourRoot>,
     /// When the local root is next announced, if it has changed.
     announce_at: Instant,
     /// `true` if a sync session has just delivered an entry or a response.
@@ -198,7 +198,7 @@ pub(super) struct DataNeighbours {
     latest_session: u64,
 }
 
-impl DataNeighbours {
+impl NeighbourRoots {
     pub(super) const fn new(now: Instant, local_id: BotId) -> Self {
         Self {
             local_id,
@@ -210,7 +210,7 @@ impl DataNeighbours {
     }
 
     pub(super) fn insert(&mut self, link: LinkId, id: BotId) {
-        let neighbour = DataNeighbour {
+        let neighbour = NeighbourRoot {
             id,
             summary: None,
             announced_root: None,
@@ -718,7 +718,7 @@ impl DataNeighbours {
 }
 
 #[cfg(test)]
-impl DataNeighbours {
+impl NeighbourRoots {
     pub(super) fn aborted_sessions(&self, link: LinkId) -> u32 {
         self.links[&link].aborted_sessions
     }
@@ -743,7 +743,7 @@ mod tests {
             has_newer_entries: false,
         };
         for (outcome, accepted) in [(SyncOutcome::Converged, 0), (SyncOutcome::Aborted, 1)] {
-            let mut neighbours = DataNeighbours::new(minute(0), id(1));
+            let mut neighbours = NeighbourRoots::new(minute(0), id(1));
             neighbours.insert(link, id(2));
             let local = LocalExtent { entries: 1, newest };
             neighbours.handle_mismatch(minute(0), link, summary, false, false, local);

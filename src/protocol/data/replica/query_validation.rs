@@ -1,12 +1,14 @@
-//! Signing, checking and routing of root queries and their reports.
+//! Signs root queries and their reports, and decides which received ones are valid.
+//!
+//! `query_messages` has their encoding, and `query_routing` remembers where they came from.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::DataMessageError;
+use super::query_messages::{RootQuery, RootReport, RootSummary};
 use super::query_routing::{NextHop, QueryCheck, QueryRouter, is_sampled};
-use super::root_query::{RootQuery, RootReport, RootSummary};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;

@@ -53,7 +53,7 @@ struct QueuedRequest {
 }
 
 #[derive(Debug)]
-pub(super) struct DataPeer {
+pub(super) struct NeighbourRequests {
     pub(super) flushes: Flushes,
     /// The number of this bot's latest root query from before the link opened.
     pub(super) earlier_query: u64,
@@ -74,7 +74,7 @@ pub(super) struct DataPeer {
     violation: Option<DataMessageError>,
 }
 
-impl DataPeer {
+impl NeighbourRequests {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             flushes: Flushes::default(),

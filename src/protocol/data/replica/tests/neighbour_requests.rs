@@ -10,7 +10,7 @@ fn only_unsolicited_messages_are_dropped_above_the_work_limit() {
         (DataMessage::Status(SUMMARY), 4),
         (DataMessage::RootQuery(query(1, 0)), 10),
     ] {
-        let mut peer = DataPeer::new(at(0));
+        let mut peer = NeighbourRequests::new(at(0));
         assert_limit(20_000 / cost + 1, || peer.admit(at(0), &message));
         assert_limit(2_000 / cost, || peer.admit(at(1_000), &message));
         assert!(peer.admit(at(1_000), &DataMessage::SyncResponse(zeros(1))));
@@ -24,7 +24,7 @@ fn queued_requests_and_uploads_are_limited() {
         (Upload, 1, 1_024),
         (Upload, 8_192, 512),
     ] {
-        let mut peer = DataPeer::new(at(0));
+        let mut peer = NeighbourRequests::new(at(0));
         let request = zeros(len);
         assert_limit(limit, || peer.enqueue_request(request.clone(), kind));
         peer.next_upload(at(0));
@@ -36,7 +36,7 @@ fn queued_requests_and_uploads_are_limited() {
 #[test]
 fn request_waits_for_earlier_uploads_and_a_whole_comparison_for_their_blobs() {
     for kind in [CompareTree, CompareSubtree] {
-        let mut peer = DataPeer::new(at(0));
+        let mut peer = NeighbourRequests::new(at(0));
         peer.hold_marker(entry(1, 0, "a", b""), EntryOrigin::Upload);
         peer.enqueue_request(zeros(1), Upload);
         peer.enqueue_request(zeros(2), kind);
@@ -53,7 +53,7 @@ fn request_waits_for_earlier_uploads_and_a_whole_comparison_for_their_blobs() {
 
 #[test]
 fn requests_wait_for_the_rate_limit() {
-    let mut peer = DataPeer::new(at(0));
+    let mut peer = NeighbourRequests::new(at(0));
     peer.charge_upload(at(0), 100_000);
     for served in [Some(zeros(1)), None] {
         peer.enqueue_request(zeros(1), CompareTree);
@@ -67,7 +67,7 @@ fn requests_wait_for_the_rate_limit() {
 
 #[test]
 fn uploads_wait_for_the_rate_limit() {
-    let mut peer = DataPeer::new(at(0));
+    let mut peer = NeighbourRequests::new(at(0));
     peer.charge_upload(at(0), 102_000);
     peer.enqueue_request(zeros(1), Upload);
     assert_eq!(peer.next_upload(at(0)), None);
@@ -78,7 +78,7 @@ fn uploads_wait_for_the_rate_limit() {
 
 #[test]
 fn uploads_stop_at_a_violation() {
-    let mut peer = DataPeer::new(at(0));
+    let mut peer = NeighbourRequests::new(at(0));
     peer.enqueue_request(zeros(1), Upload);
     peer.blame(DataMessageError::Dropped);
     peer.blame(DataMessageError::Malformed);
@@ -118,7 +118,7 @@ fn too_many_missing_blobs_pause_uploads_and_responses_and_drop_pushes() {
 fn uploaded_entries_count_towards_the_rate_limit() {
     let mut bot = Bot::linked();
     bot.replica
-        .peers
+        .requests
         .get_mut(&ANN)
         .unwrap()
         .charge_upload(at(0), 100_000);
@@ -134,7 +134,7 @@ fn requests_beyond_the_queues_are_dropped() {
     let mut bot = Bot::linked();
     let request = comparison();
     assert_limit(128, || bot.receive(ANN, request.clone()).is_ok());
-    assert!(bot.replica.neighbours.is_being_served(at(0), ANN));
+    assert!(bot.replica.roots.is_being_served(at(0), ANN));
     let request = DataMessage::BlobRequest(vec![ValueHash([0; 32]); 4_097]);
     assert_eq!(bot.receive(ANN, request), DROPPED);
 }

@@ -1,7 +1,7 @@
 //! When roots are announced, and when a differing root leads to a session.
 
 use super::*;
-use crate::protocol::data::replica::neighbours::LocalExtent;
+use crate::protocol::data::replica::neighbour_roots::LocalExtent;
 
 const LOCAL: LocalExtent = LocalExtent {
     entries: 100,
@@ -9,9 +9,9 @@ const LOCAL: LocalExtent = LocalExtent {
 };
 
 /// Returns the neighbours of a bot whose id is above Ann's and below Bob's.
-fn linked() -> DataNeighbours {
+fn linked() -> NeighbourRoots {
     let [ann, local, bob] = [1, 2, 3].map(|byte| BotId::from_bytes_unchecked([byte; 32]));
-    let mut neighbours = DataNeighbours::new(at(0), local);
+    let mut neighbours = NeighbourRoots::new(at(0), local);
     neighbours.insert(ANN, ann);
     neighbours.insert(BOB, bob);
     neighbours
@@ -22,16 +22,16 @@ fn with_entries(entries: u64) -> RootSummary {
 }
 
 /// Delivers a STATUS with another root. Returns `true` if it is answered.
-fn differ(neighbours: &mut DataNeighbours, ms: u64, link: LinkId, summary: RootSummary) -> bool {
+fn differ(neighbours: &mut NeighbourRoots, ms: u64, link: LinkId, summary: RootSummary) -> bool {
     neighbours.handle_mismatch(at(ms), link, summary, false, false, LOCAL)
 }
 
-fn backlog(neighbours: &mut DataNeighbours, ms: u64, summary: RootSummary) {
+fn backlog(neighbours: &mut NeighbourRoots, ms: u64, summary: RootSummary) {
     neighbours.handle_mismatch(at(ms), BOB, summary, false, true, LOCAL);
 }
 
 /// Runs a session with Bob that delivers nothing.
-fn session(neighbours: &mut DataNeighbours, ms: u64, outcome: SyncOutcome) {
+fn session(neighbours: &mut NeighbourRoots, ms: u64, outcome: SyncOutcome) {
     neighbours.on_session_started(at(ms), BOB);
     neighbours.on_session_ended(at(ms), BOB, outcome, 0);
 }
@@ -390,7 +390,7 @@ fn equal_root_at_an_old_date_is_no_match() {
         .unwrap();
     bot.wait_until(20_000);
     bot.receive(ANN, DataMessage::Status(old)).unwrap();
-    assert_eq!(bot.replica.neighbours.next_session_at(), Some(at(30_001)));
+    assert_eq!(bot.replica.roots.next_session_at(), Some(at(30_001)));
 }
 
 #[test]
