@@ -158,7 +158,7 @@ pub(crate) enum Confirmations {
 pub(crate) struct Progress {
     pub(crate) status: api::Status,
     /// The other members that can write.
-    writers: Vec<Member>,
+    pub(crate) writers: Vec<Member>,
     /// The members that have not confirmed the bot's data, or `None` if none was asked.
     unconfirmed: Option<Vec<api::NamedBot>>,
 }

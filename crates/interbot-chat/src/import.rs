@@ -2,7 +2,8 @@
 //!
 //! [`entry`] converts a row of an export or a list. [`infobot`] reads the factoids of other bots,
 //! which [`Facts::import`](crate::Facts::import) stores. [`catch_up`] and [`dating`] keep an import
-//! from doubling or replacing the data of a member that is off.
+//! from doubling or replacing the data of a member that is off, and [`exclusively`] from doubling
+//! that of another import.
 //!
 //! ```
 //! let factpack = interbot_chat::import::infobot(b"tea => <reply>Boil the water first.\n");
@@ -17,6 +18,7 @@ use crate::facts::{CHANNEL_SEPARATOR, Fact, KeyScope};
 use crate::{bans, facts, invalid, karma};
 
 pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
+pub use crate::exclusion::exclusively;
 pub use crate::facts::{date_factoids, factoid_entry};
 pub use crate::rejection::Rejection;
 

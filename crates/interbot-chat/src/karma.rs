@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::TryFutureExt;
 use interbot::api::{BatchEntry, Error, Json, MergeKind};
 use interbot::client::{Bot, Counter};
 
-use crate::catch_up::{DEFAULT_TIMEOUT, Requirement, catch_up};
+use crate::catch_up::DEFAULT_TIMEOUT;
 use crate::commands::karma_key;
+use crate::exclusion::exclusively;
 use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
 use crate::rejection::Rejection;
 
@@ -65,20 +67,32 @@ impl Karma {
     /// The spellings of a name, such as `Bob`, `@bob` and `bob:`, are added up.
     ///
     /// A score that only another member has would be doubled. So this first waits up to 30 s until
-    /// all members that can write have confirmed this bot's data. If two bots import the same name
-    /// at the same moment, both scores still count.
+    /// all members that can write have confirmed this bot's data. It waits as long again for
+    /// another bot's import, which counts as running for 22 s after its end.
     ///
     /// # Errors
     ///
     /// Fails with [`Unavailable`](interbot::api::ErrorKind::Unavailable), and names the members, if
-    /// some have not confirmed. Also fails if this bot cannot write at all. Problems with single
-    /// names are reported.
+    /// some have not confirmed or one is importing. Also fails if this bot cannot write at all.
+    /// Problems with single names are reported.
     pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
-        if !scores.is_empty() {
-            let requirement = Requirement::of(MergeKind::Counter);
-            catch_up(&self.bot, requirement, DEFAULT_TIMEOUT, |_| {}).await?;
+        if scores.is_empty() {
+            return Ok(ImportReport::default());
         }
-        self.import_no_wait(scores).await
+        let subscribe = |claim| {
+            let (opened, subscription) = self.bot.subscribe(claim);
+            opened.map_ok(|_| subscription)
+        };
+        let write = self.import_no_wait(scores);
+        exclusively(
+            &self.bot,
+            subscribe,
+            NAMESPACE,
+            DEFAULT_TIMEOUT,
+            |_| {},
+            write,
+        )
+        .await
     }
 
     /// Like [`import`](Self::import), but does not wait for other members. A score that one of them

@@ -16,6 +16,7 @@ mod case;
 mod catch_up;
 mod commands;
 mod config;
+mod exclusion;
 mod facts;
 pub mod import;
 mod karma;

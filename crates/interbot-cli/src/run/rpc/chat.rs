@@ -782,7 +782,8 @@ parameters! {
     ///
     /// A score that only another member has would be doubled. So this first waits up to 30 s until
     /// all members that can write have confirmed this bot's data. Otherwise it fails with
-    /// `unavailable`, names them, and writes nothing.
+    /// `unavailable`, names them, and writes nothing. The same holds for another bot's import,
+    /// which counts as running for 22 s after its end.
     ChatImportKarma in channel {
         /// The scores. Those of one name, such as `Bob` and `@bob`, are added up.
         scores: Vec<ChatScore>,
