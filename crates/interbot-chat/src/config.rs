@@ -160,7 +160,7 @@ json_types! {
         #[serde(default)]
         pub apply_bans: bool,
         /// The channel's current ban list. A shared ban that an operator removes from it is not set
-        /// again, even after a restart, unless an owner endorses it again.
+        /// again, even after a restart, unless an owner endorses it again or the mask was there first.
         #[serde(default)]
         pub bans: Vec<ListedBan>,
         /// The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited.

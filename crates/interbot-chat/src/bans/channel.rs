@@ -10,6 +10,11 @@
 //! Only a managed ban that is or was *shared* in the bot's present community is ever removed. The
 //! others stem from a community that the bot has moved from, or their endorsements have yet to
 //! arrive. The other bots in the channel would take their removal for an operator's.
+//!
+//! An operator's removal of a shared ban sticks, unless the mask *was there first*. For example, an
+//! operator bans a troll for a minute, and the voters then ban that host for a month. The removal
+//! after a minute is a timer's, so the bot sets the ban again. It is then managed, and the next
+//! removal sticks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,6 +41,8 @@ pub(crate) struct BanList {
     changes: Changes,
     /// The lifts that are not in the store yet.
     pub(crate) unsaved_lifts: Vec<Lift>,
+    /// The masks that were there first and have been removed, until the owners are told.
+    pub(crate) renewed: Vec<Mask>,
     /// The number of entries at which the server has refused another.
     observed_capacity: Option<usize>,
     is_overflow_reported: bool,
@@ -60,6 +67,8 @@ struct Wanted {
     /// The lifts that would exempt this channel from the bans of the mask, and are not in effect.
     /// If there are none, an operator has removed the mask, and it is not set again.
     possible_lifts: Vec<Lift>,
+    /// `true` if this bot's own list is a source of the ban, which should then end with that.
+    is_mirrored: bool,
 }
 
 /// Whether the bot's present community has or had a ban of a listed mask.
@@ -79,6 +88,8 @@ struct Listed {
     /// `false` while the ban has been requested, but has not been in a report. It is not requested
     /// again, because the report may predate the request, or the server may reject the mask.
     is_confirmed: bool,
+    /// `true` if a synchronised bot has found no active shared ban of the mask since it was listed.
+    was_first: bool,
 }
 
 impl BanList {
@@ -90,6 +101,7 @@ impl BanList {
             wanted: BTreeMap::new(),
             changes: Changes::default(),
             unsaved_lifts: Vec::new(),
+            renewed: Vec::new(),
             observed_capacity: None,
             is_overflow_reported: false,
         }
@@ -108,6 +120,7 @@ impl BanList {
             };
             let key = mask.canonical().to_owned();
             let previous = old.remove(&key);
+            let was_first = !entry.managed && previous.as_ref().is_some_and(|it| it.was_first);
             let origin = if self.wanted.contains_key(&key) {
                 Origin::ThisCommunity
             } else {
@@ -118,6 +131,7 @@ impl BanList {
                 is_managed: entry.managed,
                 origin,
                 is_confirmed: true,
+                was_first,
             };
             self.listed.insert(key, listed);
         }
@@ -133,8 +147,12 @@ impl BanList {
                     // The report may predate the request for this ban.
                     self.listed.insert(key, missing);
                 } else if let Some(wanted) = self.wanted.get_mut(&key) {
-                    // An operator has removed a shared ban, so it must not be set here again.
-                    self.unsaved_lifts.append(&mut wanted.possible_lifts);
+                    if !missing.was_first || wanted.is_mirrored {
+                        // An operator has removed a shared ban, so it must not be set here again.
+                        self.unsaved_lifts.append(&mut wanted.possible_lifts);
+                    } else if wanted.is_verified && !wanted.possible_lifts.is_empty() {
+                        self.renewed.push(missing.mask);
+                    }
                 }
             }
         }
@@ -182,6 +200,29 @@ impl BanList {
         }
     }
 
+    /// Returns the keys of the masks that others have set, and that may have been there first.
+    pub(crate) fn maybe_first(&self) -> impl Iterator<Item = &String> {
+        let listed = self.listed.iter();
+        listed
+            .filter(|(key, it)| !it.is_managed && !it.was_first && !self.wanted.contains_key(*key))
+            .map(|(key, _)| key)
+    }
+
+    /// Notes which of the masks with these `keys` were there first. A synchronised bot must have
+    /// read the `active` bans after the masks were listed, because another bot can set a shared ban
+    /// before this one has reloaded.
+    pub(crate) fn find_first(&mut self, keys: &[String], active: &[Ban], mapping: CaseMapping) {
+        let here = active
+            .iter()
+            .filter(|ban| ban.scope.includes_channel(&self.channel.name, mapping));
+        let shared = BTreeSet::from_iter(here.map(|ban| ban.mask.canonical()));
+        for key in keys {
+            if let Some(listed) = self.listed.get_mut(key) {
+                listed.was_first = !shared.contains(key.as_str());
+            }
+        }
+    }
+
     /// Selects this channel's bans from all shared bans, which are ordered by age.
     pub(crate) fn set_shared(&mut self, bans: &[Ban], config: &Config) {
         self.wanted.clear();
@@ -216,7 +257,9 @@ impl BanList {
                     rank,
                     is_verified: ban.objection.is_none(),
                     possible_lifts: Vec::new(),
+                    is_mirrored: false,
                 });
+            wanted.is_mirrored |= ban.is_mirrored;
             wanted.ban.expires_at = match (wanted.ban.expires_at, ban.expires_at) {
                 (Some(one), Some(other)) => Some(one.max(other)),
                 (None, _) | (_, None) => None,
@@ -305,6 +348,7 @@ impl BanList {
                 is_managed: true,
                 origin: Origin::ThisCommunity,
                 is_confirmed: false,
+                was_first: false,
             };
             self.listed.insert(ban.mask.canonical().into(), listed);
         }

@@ -4,7 +4,7 @@
 //! of a single bot that executes each line once, in order.
 //!
 //! Bans come and go while bots restart or are off. A shared ban is promised to stay in its channel
-//! until it ends or a person removes it.
+//! until it ends or a person removes it, also if an operator's timed ban of the mask ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -145,13 +145,25 @@ struct ModeratedChannel<'a> {
     running: usize,
     server: Server,
     active: BTreeMap<&'static str, ActiveBan>,
+    /// The masks that an operator has banned for a while, with the bots that have seen them listed
+    /// without a shared ban.
+    timed: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
 impl ModeratedChannel<'_> {
     /// Lets one random thing happen, and describes it.
     async fn step(&mut self, rng: &mut Rng) -> String {
         let mask = rng.choice(MASKS).unwrap();
-        match rng.u8(..10) {
+        match rng.u8(..14) {
+            10.. if self.timed.contains_key(mask) => {
+                self.remove(mask);
+                format!("the timed ban of {mask} ends")
+            }
+            10.. if !self.active.contains_key(mask) && !self.server.0.contains_key(mask) => {
+                self.server.0.insert(mask.into(), BTreeSet::new());
+                self.timed.insert(mask, BTreeSet::new());
+                format!("an operator bans {mask} for a while")
+            }
             0..=3 if !self.active.contains_key(mask) => {
                 self.ban(mask, rng.bool()).await;
                 format!("ban {mask}")
@@ -164,10 +176,7 @@ impl ModeratedChannel<'_> {
                 format!("unban {mask}")
             }
             1 if self.server.0.contains_key(mask) => {
-                self.server.0.remove(mask);
-                let witnesses = NICKS[..self.running].iter().map(ToString::to_string);
-                let ban = self.active.get_mut(mask).unwrap();
-                ban.lifted_at.extend(witnesses);
+                self.remove(mask);
                 format!("an operator removes {mask}")
             }
             2 => {
@@ -194,6 +203,17 @@ impl ModeratedChannel<'_> {
         }
     }
 
+    /// Removes a mask from the list. That lifts a shared ban, except where the mask was there first.
+    fn remove(&mut self, mask: &str) {
+        self.server.0.remove(mask);
+        let exempt = self.timed.remove(mask).unwrap_or_default();
+        if let Some(ban) = self.active.get_mut(mask) {
+            let witnesses = NICKS[..self.running].iter().map(ToString::to_string);
+            ban.lifted_at
+                .extend(witnesses.filter(|it| !exempt.contains(it)));
+        }
+    }
+
     async fn ban(&mut self, mask: &'static str, is_permanent: bool) {
         for bot in &self.bots[..2] {
             let mut request = BanRequest::new(mask, "spam");
@@ -215,6 +235,9 @@ impl ModeratedChannel<'_> {
         bot.chat.leave_channel(CHANNEL);
         bot.reconfigure(|config| config.owners = vec![Vec::new()]);
         self.bots[index] = bot;
+        for witnesses in self.timed.values_mut() {
+            witnesses.remove(NICKS[index]);
+        }
         self.running = self.running.max(index + 1);
         self.sim.sleep(seconds(5)).await;
     }
@@ -230,6 +253,12 @@ impl ModeratedChannel<'_> {
             if let Event::Unban { masks, .. } = event {
                 let is_active = masks.iter().any(|it| self.active.contains_key(it.as_str()));
                 assert!(!is_active, "an active ban is removed after {steps:#?}");
+            }
+        }
+
+        for (mask, witnesses) in &mut self.timed {
+            if !self.active.contains_key(mask) {
+                witnesses.extend(NICKS[..self.running].iter().map(ToString::to_string));
             }
         }
 
@@ -264,6 +293,7 @@ fn shared_ban_stays_until_it_ends_or_a_person_removes_it() {
                 bots: bots.into(),
                 server: Server::default(),
                 active: BTreeMap::new(),
+                timed: BTreeMap::new(),
             };
 
             let mut rng = Rng::with_seed(seed);
