@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::case::CaseMapping;
-use crate::message::Message;
 
 json_types! {
     "ChatConfig":
@@ -80,7 +79,7 @@ json_types! {
         #[serde(default)]
         pub ping: bool,
         /// The channels that have factoids and karma of their own, or `*` for all. Other channels
-        /// and private messages use the common ones. The bots in a channel must agree on this.
+        /// and private messages use the common ones, unless another member in such a channel lists it.
         ///
         /// On IRC and Matrix, a `log` event names an item that cannot be a channel, such as `tea`,
         /// `#tea,` or the alias of a room. Factoids and karma are then off in all channels that are
@@ -214,15 +213,11 @@ impl Config {
         }
     }
 
-    /// Returns the channel of `message` if that has factoids and karma of its own.
-    pub(crate) fn separate_channel<'a>(&self, message: &'a Message) -> Option<&'a str> {
-        let channel = message.channel.as_deref()?;
+    /// Returns `true` if `separate_channels` covers `channel`.
+    pub(crate) fn separates(&self, channel: &str) -> bool {
         let folded = self.case_mapping.fold(channel);
         let matches = |name: &String| name == "*" || self.case_mapping.fold(name) == folded;
-        self.separate_channels
-            .iter()
-            .any(matches)
-            .then_some(channel)
+        self.separate_channels.iter().any(matches)
     }
 
     pub(crate) fn validate(&self) -> Result<(), interbot::api::Error> {

@@ -40,7 +40,7 @@ pub use bans::{Ban, BanRequest, Endorsement, Objection, Scope, ShareReport};
 pub use case::CaseMapping;
 pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{
-    Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key, RevertReport,
+    Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key, RevertReport, delete,
 };
 pub use karma::Karma;
 pub use mask::{InvalidMask, MAX_MASK_LEN, Mask};

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::bans::{BanStore, Lift};
 use crate::{
-    BanRequest, Channel, Chat, Config, Event, Facts, Karma, Key, Mask, Message, Objection, Offer,
-    Output, text,
+    BanRequest, Channel, Chat, Config, Event, Fact, Facts, ImportOptions, Karma, Key, Mask,
+    Message, Objection, Offer, Output, Role, text,
 };
 
 const NETWORK: &str = "Tea[Net]";
@@ -239,6 +239,13 @@ fn stored_values_match_vectors() {
     });
 }
 
+const MAPS: [&str; 4] = [
+    "chat-facts",
+    "chat-said",
+    "chat-retractions",
+    "chat-separate-channels",
+];
+
 fn key(text: &str) -> Key {
     text.parse().unwrap()
 }
@@ -265,9 +272,13 @@ async fn write_samples(community: &Community) {
         .set_locked(&key("Straße"), true, "Olga")
         .await
         .unwrap();
-    facts.forget(&key("Old"), "Bob").await.unwrap();
+    let trusted = facts.clone().for_role(Role::Trusted);
+    trusted.forget(&key("Old"), "Bob").await.unwrap();
 
     // A factoid of a separate channel, and karma both in common and in that channel.
+    let mut config = chat.config();
+    config.separate_channels = vec![CHANNEL.into()];
+    chat.configure(config).unwrap();
     let facts = facts.in_channel(Some(CHANNEL));
     facts
         .learn(&key("Tea"), "<reply> hot, $who", "Ann")
@@ -314,9 +325,11 @@ async fn stored_entries(bot: &Bot) -> Value {
         "chat-nicks",
         "chat-said",
         "chat-links",
+        "chat-retractions",
+        "chat-separate-channels",
     ] {
         let scan = match name {
-            "chat-facts" | "chat-said" => bot.map::<Value>(name).scan(""),
+            _ if MAPS.contains(&name) => bot.map::<Value>(name).scan(""),
             _ => bot.per_author::<Value>(name).scan(""),
         };
         for mut entry in scan.collect_valid().await.unwrap() {
@@ -331,6 +344,10 @@ async fn stored_entries(bot: &Bot) -> Value {
                 {
                     *time = TIME.into();
                 }
+            }
+            if name == "chat-retractions" {
+                let written_at = entry.key.split('/').nth(1).unwrap();
+                entry.key = entry.key.replace(written_at, &TIME.to_string());
             }
             all[name][entry.key] = entry.value;
         }
@@ -354,9 +371,18 @@ async fn stored_entries(bot: &Bot) -> Value {
 async fn store_entries(community: &Community, all: &Value) {
     let (own, peer) = (community.chat.bot(), &community.peer);
 
+    // The version that the record of a retraction names.
+    let mut fact = Fact::new("Old", "gone", "Ann");
+    fact.changed_at = Some(UnixMillis(TIME));
+    let options = ImportOptions::default();
+    let report = Facts::new(own).import(vec![fact], options).await;
+    assert_eq!(report.unwrap().written, 1);
+
     // A session deletes the exemptions whose bans it lacks, so they come last.
     for name in [
         "chat-facts",
+        "chat-retractions",
+        "chat-separate-channels",
         "chat-karma",
         "chat-nicks",
         "chat-said",
@@ -366,7 +392,7 @@ async fn store_entries(community: &Community, all: &Value) {
     ] {
         for (key, value) in all[name].as_object().unwrap() {
             let written = match name {
-                "chat-facts" | "chat-said" => peer.map(name).put(key, value).await,
+                _ if MAPS.contains(&name) => peer.map(name).put(key, value).await,
                 "chat-karma" => peer
                     .counter(name)
                     .add(key, value.as_i64().unwrap())
@@ -395,6 +421,9 @@ async fn read_samples(community: &Community) {
     assert_eq!((fact.locked, fact.editor.as_deref()), (true, Some("Olga")));
     assert_eq!(fact.changed_at, Some(UnixMillis(TIME)));
     assert_eq!(facts.get(&key("old")).await.unwrap(), None);
+    let visitor = facts.for_role(Role::Visitor);
+    let (_, hidden) = visitor.history_with_hidden(&key("old")).await.unwrap();
+    assert_eq!(hidden, [1]);
 
     for (channel, score) in [(None, 3), (Some(CHANNEL), -2)] {
         let karma = Karma::new(bot).in_channel(channel);
@@ -424,9 +453,9 @@ async fn read_samples(community: &Community) {
     assert_eq!(own.unwrap().value, "produced");
 
     // The first sender has the nickname that the peer has recorded, so it counts as a bot, and only
-    // Bob gets an answer. U+200B marks the session's own lines.
+    // Bob gets an answer, from the channel's own factoids. U+200B marks the session's own lines.
     let mut config = chat.config();
-    (config.nick, config.separate_channels) = ("mugbot".into(), vec![CHANNEL.into()]);
+    config.nick = "mugbot".into();
     chat.configure(config).unwrap();
     community.settle().await;
     community.said.lock().unwrap().clear();

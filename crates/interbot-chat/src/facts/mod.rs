@@ -11,13 +11,15 @@ use std::time::Duration;
 use futures_util::{Stream, TryStreamExt, stream};
 use interbot::UnixMillis;
 use interbot::api::{self, Entry, Error, ErrorKind, NamedBot};
-use interbot::client::{Bot, Map};
+use interbot::client::{Bot, Map, Requester};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport, date_factoids, factoid_entry};
 pub(crate) use key::{CHANNEL_SEPARATOR, KeyScope};
 pub use key::{InvalidKey, Key};
+use retracted::Versions;
+pub use retracted::delete;
 pub use revert::RevertReport;
 pub(crate) use revert::{Confidence, Revert};
 
@@ -157,7 +159,7 @@ impl Fact {
 /// The community's factoids. For each key, the last writer wins.
 ///
 /// These methods respect locks, but apply no rate limits and check no roles: [`Chat`](crate::Chat)
-/// does that for chat users, and hides from visitors what its own author has forgotten. A lock
+/// does that for chat users, and hides the texts that were taken back from visitors. A lock
 /// protects against chat users, not against members of the community. Each method fails if the bot
 /// has stopped, and each write if the bot is not a member or its quota is used up.
 #[derive(Clone, Debug)]
@@ -165,8 +167,8 @@ pub struct Facts {
     bot: Bot,
     map: Map<Fact>,
     scope: KeyScope,
-    /// `true` if the texts that their own authors have forgotten are out of reach.
-    is_for_visitor: bool,
+    /// The role of the user whose command is executed, or `None` for a program's own calls.
+    role: Option<Role>,
 }
 
 impl Facts {
@@ -177,7 +179,7 @@ impl Facts {
             bot: bot.clone(),
             map: bot.map(NAMESPACE),
             scope: KeyScope::default(),
-            is_for_visitor: false,
+            role: None,
         }
     }
 
@@ -194,18 +196,34 @@ impl Facts {
     /// Returns a handle for the commands of a user with this `role`.
     pub(crate) fn for_role(self, role: Role) -> Self {
         Self {
-            is_for_visitor: role == Role::Visitor,
+            role: Some(role),
             ..self
         }
     }
 
-    /// Returns the indices of the versions that the user must neither read nor restore.
-    pub(crate) async fn hidden(&self, history: &[FactVersion]) -> Result<Vec<usize>, Error> {
-        if !self.is_for_visitor {
-            return Ok(Vec::new());
+    /// Returns the [`history`](Self::history), and the indices of the versions in it that the user
+    /// must neither read nor restore.
+    pub(crate) async fn history_with_hidden(
+        &self,
+        key: &Key,
+    ) -> Result<(Vec<FactVersion>, Vec<usize>), Error> {
+        if self.role != Some(Role::Visitor) {
+            return Ok((self.history(key).await?, Vec::new()));
         }
-        let now = self.bot.now().await?.wall;
-        Ok(retracted::retracted(history, self.bot.id(), now))
+        let versions = self.versions(key).await?;
+        let hidden = versions.retracted();
+        Ok((versions.history, hidden))
+    }
+
+    async fn versions(&self, key: &Key) -> Result<Versions, Error> {
+        Versions::read(&self.bot, &self.scope.stored(key)).await
+    }
+
+    /// Tells all bots which texts the latest `forget` of the chat user `by` has retracted.
+    pub(crate) async fn record_retraction(&self, key: &Key, by: &str) {
+        let user = text::excerpt(by, MAX_NICK_LEN);
+        let is_trusted = self.role >= Some(Role::Trusted);
+        retracted::record(&self.bot, &self.scope.stored(key), &user, is_trusted).await;
     }
 
     /// Returns the factoid of `key` without following an alias, or `None` if there is none.
@@ -257,7 +275,7 @@ impl Facts {
     }
 
     /// Forgets a factoid for the chat user `by`, and returns it. It stays in the
-    /// [`history`](Self::history).
+    /// [`history`](Self::history), but if `by` has written it, no bot shows it to a visitor.
     ///
     /// # Errors
     ///
@@ -266,6 +284,7 @@ impl Facts {
         let fact = self.get(key).await?.ok_or_else(|| unknown(key))?;
         self.replace(key, Fact::new(key.to_string(), "", by))
             .await?;
+        self.record_retraction(key, by).await;
         Ok(fact)
     }
 
@@ -288,28 +307,7 @@ impl Facts {
     /// An earlier version is kept for at least 30 days. If another bot has replaced it, it can stay
     /// for as long as the community lasts, and also reach later members.
     pub async fn history(&self, key: &Key) -> Result<Vec<FactVersion>, Error> {
-        let revisions = self
-            .map
-            .history(&self.scope.stored(key))
-            .await?
-            .into_iter()
-            .flatten();
-
-        let versions = revisions.map(|revision| {
-            let fact = revision
-                .entry
-                .and_then(|entry| entry.value.validated(key.folded()));
-            let user = fact
-                .as_ref()
-                .map(|fact| fact.editor.as_ref().unwrap_or(&fact.by).clone());
-            FactVersion {
-                fact: fact.and_then(Fact::unless_forgotten),
-                user: user.unwrap_or_default(),
-                bot: revision.author,
-                written_at: revision.written_at,
-            }
-        });
-        Ok(versions.collect())
+        read_history(&self.bot, &self.scope.stored(key)).await
     }
 
     /// Restores an earlier version for the chat user `by`, and returns it.
@@ -359,7 +357,7 @@ impl Facts {
     ) -> Result<Option<Fact>, Error> {
         // In this order, an undo that arrives between the two reads is repeated, and not reversed.
         let current = self.stored(key).await?;
-        let history = self.history(key).await?;
+        let (history, hidden) = self.history_with_hidden(key).await?;
 
         // Two users who react to the same vandalism must not bring it back.
         if version.is_none()
@@ -385,12 +383,10 @@ impl Facts {
 
         // A vandal who forgets their own text must not get in the way of an undo. If the factoid
         // has a text, however, the user means the one directly before it.
-        let hidden = self.hidden(&history).await?;
         let target = targets.find(|(index, _)| text.is_some() || !hidden.contains(index));
         let Some((_, target)) = target.filter(|(index, _)| !hidden.contains(index)) else {
-            let message = "only a trusted user can restore a text that its author has taken back";
-            let hint = "if it was only replaced, ask the bot that `history KEY` names first";
-            return Err(Error::new(ErrorKind::PermissionDenied, message).with_hint(hint));
+            let message = "only a trusted user can restore a text that has been taken back";
+            return Err(Error::new(ErrorKind::PermissionDenied, message));
         };
         Ok(target.fact.clone())
     }
@@ -448,7 +444,16 @@ impl Facts {
             editor: Some(by.into()),
             ..fact.unwrap_or_else(|| Fact::new(key.to_string(), "", by))
         };
-        self.replace(key, fact).await.map(drop)
+        let text = fact.text.clone();
+        let old = self.replace(key, fact).await?;
+
+        if !text.is_empty() {
+            retracted::end(&self.bot, &self.scope.stored(key), &text).await;
+        } else if old.is_some_and(|old| old.is_by(by)) {
+            // An author who undoes the first text of a key has forgotten it.
+            self.record_retraction(key, by).await;
+        }
+        Ok(())
     }
 
     /// Stores `fact` with the present time unless the key is locked, and returns the old factoid.
@@ -474,6 +479,30 @@ impl Facts {
             put.await
         }
     }
+}
+
+/// Returns the versions of the factoid under `stored_key`, starting with the current one.
+async fn read_history(bot: &impl Requester, stored_key: &str) -> Result<Vec<FactVersion>, Error> {
+    let (_, key) = KeyScope::split(stored_key);
+    let revisions = bot.request(api::History::new(NAMESPACE, stored_key));
+
+    let versions = revisions.await?.into_iter().filter_map(|revision| {
+        // A value that is no valid factoid must not be taken for a deletion.
+        let fact = match revision.entry {
+            Some(entry) => Some(entry.value.decode::<Fact>().ok()?.validated(key)?),
+            None => None,
+        };
+        let user = fact
+            .as_ref()
+            .map(|fact| fact.editor.as_ref().unwrap_or(&fact.by).clone());
+        Some(FactVersion {
+            fact: fact.and_then(Fact::unless_forgotten),
+            user: user.unwrap_or_default(),
+            bot: revision.author,
+            written_at: revision.written_at,
+        })
+    });
+    Ok(versions.collect())
 }
 
 /// The fields of a [`Fact`] by which a scan selects entries.

@@ -104,7 +104,7 @@ impl Revert {
     /// Records a factoid as a target or as skipped, if the user has changed it.
     async fn classify(&mut self, current: Fact) -> Result<(), Error> {
         let key: Key = current.key.parse()?;
-        let history = self.facts.history(&key).await?;
+        let history = self.history(&key).await?;
         let Some(last_change) = history.iter().position(|it| self.is_unwanted(it)) else {
             return Ok(());
         };
@@ -133,7 +133,7 @@ impl Revert {
     /// Reverts the targets whose earlier state this bot knows with at least the confidence `min`.
     pub(crate) async fn apply(&self, min: Confidence) -> Result<(), Error> {
         for (key, unwanted) in &self.targets {
-            let (earlier, confidence) = self.before_changes(&self.facts.history(key).await?);
+            let (earlier, confidence) = self.before_changes(&self.history(key).await?);
             let Some(current) = self.facts.stored(key).await? else {
                 continue;
             };
@@ -185,6 +185,20 @@ impl Revert {
             }
         }
         Ok(report)
+    }
+
+    /// Returns the versions of `key`. A text that another user has retracted counts as forgotten,
+    /// because this bot may have missed that `forget`, and must not bring the text back.
+    async fn history(&self, key: &Key) -> Result<Vec<FactVersion>, Error> {
+        let versions = self.facts.versions(key).await?;
+        let mut history = versions.history.clone();
+        for version in history.iter_mut().skip(1) {
+            let retractor = versions.retracted_by(version);
+            if retractor.is_some_and(|it| fold(it) != self.user) && !self.is_unwanted(version) {
+                version.fact = None;
+            }
+        }
+        Ok(history)
     }
 
     /// Returns the factoid as it was before the user's latest run of changes, or `None` if it did

@@ -16,7 +16,7 @@ use crate::case::fold;
 use crate::commands::{Command, Reply, ReplyStyle, TypedScope, describe, help};
 use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key};
 use crate::mask::Mask;
-use crate::message::Message;
+use crate::message::{Message, Role};
 use crate::{invalid, text};
 
 pub(super) const REVERT_PERIOD: Duration = Duration::from_hours(7 * 24);
@@ -55,15 +55,7 @@ pub(crate) async fn execute(
             format!("Learned `{key}`.{}", replaced(chat, old))
         }
         Command::Alias { key, target } => alias(chat, &facts, &key, &target, nick).await?,
-        Command::Forget(key) => {
-            let old = facts.forget(&key, nick).await?;
-            // The user may be taking back a secret, which the reply must not repeat.
-            if old.is_by(nick) {
-                format!("Forgot `{key}`. Only trusted users can see or restore your text.")
-            } else {
-                format!("Forgot `{key}`.{}", replaced(chat, Some(old)))
-            }
-        }
+        Command::Forget(key) => forget(chat, message, &key).await?,
         Command::History(key) => history(chat, message, &key).await?,
         Command::Undo { key, version } => {
             describe_undo(&key, facts.undo(&key, version, nick).await?)
@@ -167,6 +159,23 @@ pub(super) fn describe_undo(key: &Key, restored: Option<Fact>) -> String {
     }
 }
 
+/// Forgets a factoid. The user may be taking back a secret, which the reply must not repeat.
+async fn forget(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
+    let old = chat.facts(message).forget(key, &message.nick).await?;
+
+    let remark = if old.is_by(&message.nick) {
+        " Only trusted users can see or restore your text.".into()
+    } else if message.role >= Role::Trusted {
+        " Only trusted users can see or restore that text.".into()
+    } else if message.channel.is_some() && chat.bot().status().await?.members > 1 {
+        // Another bot in the channel may trust the user.
+        format!(" {} restores it.", undo_command(chat, &old))
+    } else {
+        replaced(chat, Some(old))
+    };
+    Ok(format!("Forgot `{key}`.{remark}"))
+}
+
 /// Makes `key` an alias of the factoid that `target` resolves to.
 async fn alias(
     chat: &Chat,
@@ -247,13 +256,14 @@ fn quote(fact: &Fact) -> String {
 /// it.
 fn replaced(chat: &Chat, old: Option<Fact>) -> String {
     let Some(old) = old else { return String::new() };
+    let undo = undo_command(chat, &old);
+    format!(" It was {}; {undo} restores that.", quote(&old))
+}
+
+fn undo_command(chat: &Chat, old: &Fact) -> String {
     // Without a version, `undo` would take the end of a key such as `issue #7` for one.
     let version = if old.key.contains(" #") { " #2" } else { "" };
-    format!(
-        " It was {}; {} restores that.",
-        quote(&old),
-        chat.qualify(&format!("`undo {}{version}`", old.key))
-    )
+    chat.qualify(&format!("`undo {}{version}`", old.key))
 }
 
 /// Returns how many items of one line each fit into the reply, with a line for the rest. A reply
@@ -264,9 +274,7 @@ fn max_items(message: &Message) -> usize {
 
 /// Lists the versions of a factoid, newest first, with the numbers that `undo` accepts.
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
-    let facts = chat.facts(message);
-    let versions = facts.history(key).await?;
-    let hidden = facts.hidden(&versions).await?;
+    let (versions, hidden) = chat.facts(message).history_with_hidden(key).await?;
     let now = chat.bot().now().await?.wall;
     if versions.is_empty() {
         return Err(facts::unknown(key));

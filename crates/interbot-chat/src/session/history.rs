@@ -45,6 +45,7 @@ impl Chat {
     pub fn handle_join(&self, channel: &str) {
         let state = &mut *self.state();
         state.joined.insert(channel);
+        state.note_channel(channel);
         if !state.config.ping {
             return;
         }

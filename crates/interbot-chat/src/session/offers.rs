@@ -81,8 +81,8 @@ struct Provider {
 
 /// A bot has a session for each of its networks, so their commands need different names.
 fn endpoint(network: &str) -> String {
-    let hash = blake3::hash(network.to_ascii_lowercase().as_bytes());
-    format!("{ENDPOINT_PREFIX}{:.8}", hash.to_hex().as_str())
+    let hash = text::hash(&network.to_ascii_lowercase(), 8);
+    format!("{ENDPOINT_PREFIX}{hash}")
 }
 
 pub(super) fn is_valid_name(name: &str) -> bool {

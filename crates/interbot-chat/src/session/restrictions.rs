@@ -23,6 +23,11 @@ impl Config {
         })
     }
 
+    /// Returns `true` if `separate_channels` may be meant for a channel that it does not name.
+    pub(super) fn may_separate_unlisted(&self) -> bool {
+        self.separates("*") || self.malformed_channels(None).next().is_some()
+    }
+
     /// Returns a line for the log about each malformed item of `disabled_commands`.
     fn malformed_commands(&self) -> impl Iterator<Item = String> {
         self.disabled_commands.iter().filter_map(|item| {
@@ -98,7 +103,7 @@ impl Chat {
     pub(super) fn check_separate_channels(&self, message: &Message) -> Result<(), Error> {
         let mut state = self.state();
         let channel = message.channel.as_deref();
-        let is_common = channel.is_some() && state.config.separate_channel(message).is_none();
+        let is_common = channel.is_some() && state.separate_channel(message).is_none();
         if !is_common || state.config.malformed_channels(channel).next().is_none() {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use super::execute::{REVERT_PERIOD, describe_undo, execute};
 use super::turns::Turn;
 use crate::case::fold;
 use crate::commands::{Command, Reply, describe};
-use crate::facts::{Confidence, Fact, FactVersion, Key, Revert};
+use crate::facts::{Confidence, Fact, FactVersion, Facts, Key, Revert};
 use crate::message::Message;
 
 /// The head start of each [`Rank`] over the next. Three of these are shorter than the delay of an
@@ -24,6 +24,9 @@ use crate::message::Message;
 const RANK_INTERVAL: Duration = Duration::from_millis(600);
 /// A reader cannot see a claim end, so it allows this long for the holder's change to arrive.
 const CHANGE_TIME: Duration = Duration::from_millis(300);
+/// The pauses before each look for a `forget` that another bot executes. Together they exceed the
+/// time for which this bot waits for that one.
+const FORGET_PAUSES_MS: [u64; 4] = [250, 1_000, 4_000, 16_000];
 
 /// A bot's place in the order of bidding.
 #[derive(Clone, Copy)]
@@ -129,6 +132,11 @@ impl Chat {
                 let user = user.clone();
                 return Ok(Prepared::SharedRevert { user, revert });
             }
+            (Command::Forget(key), Some(task)) => {
+                let task = task.main_task().clone();
+                let nick = message.nick.clone();
+                self.spawn(self.clone().witness_forget(task, facts, key.clone(), nick));
+            }
             _ => {}
         }
         Ok(Prepared::Command(command))
@@ -198,6 +206,25 @@ impl Chat {
         let taken = self.bot().timeout(CLAIM_TIMEOUT, task.taken(Stage::Run));
         if let Ok(Ok(())) = taken.await {
             self.restore_in_rounds(&revert).await?;
+        }
+        Ok(())
+    }
+
+    /// Records what a `forget` of `nick` retracts if another bot executes it. That bot may not
+    /// trust the user, or may lack some of the versions.
+    async fn witness_forget(
+        self,
+        task: Task,
+        facts: Facts,
+        key: Key,
+        nick: String,
+    ) -> Result<(), Error> {
+        let taken = self.bot().timeout(CLAIM_TIMEOUT, task.taken(Stage::Run));
+        if let Ok(Ok(())) = taken.await {
+            for pause in FORGET_PAUSES_MS {
+                self.bot().sleep(Duration::from_millis(pause)).await?;
+                facts.record_retraction(&key, &nick).await;
+            }
         }
         Ok(())
     }

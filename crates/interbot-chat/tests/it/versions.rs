@@ -10,7 +10,7 @@ use crate::support::{
     CHANNEL, ChatBot, assert_contains, community, millis, paste, seconds, visible,
 };
 
-async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
+pub(crate) async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
     let invite = api::Invite::new().with_role(role);
     let invitation = voter.bot.request(invite).await.unwrap();
     let bot = ChatBot::open(sim, &sim.join(name, invitation).await, name);
@@ -48,7 +48,7 @@ async fn say_in_turn(sim: &Sim, bots: &[&ChatBot], nick: &str, text: &str) -> Ve
 }
 
 /// Returns the text of a factoid, which is empty if there is none.
-async fn text(bot: &ChatBot, key: &str) -> String {
+pub(crate) async fn text(bot: &ChatBot, key: &str) -> String {
     let fact = Facts::new(&bot.bot).get(&key.parse().unwrap()).await;
     fact.unwrap().map(|fact| fact.text).unwrap_or_default()
 }
@@ -488,8 +488,7 @@ fn bot_that_has_missed_a_forget_hides_the_text_too() {
             }
         }
         assert_contains(bob.ask("eve", "undo wiki").await, "Only a trusted user");
-        assert_contains(bob.ask("dan", "undo tea").await, "Only a trusted user");
-        assert_contains(ann.ask("dan", "undo tea").await, "hot");
+        assert_contains(bob.ask("dan", "undo tea").await, "hot");
     });
 }
 

@@ -364,7 +364,8 @@ async fn delete(
     }
 
     let request = api::Delete::new(namespace, &key).with_kind(kind);
-    Ok(confirmation(&match client.request(request).await? {
+    let is_deleted = interbot_chat::delete(client, request).await?;
+    Ok(confirmation(&match is_deleted {
         true => format!("Deleted {key}."),
         false => format!("There was no value of {key} that this bot can delete."),
     }))
