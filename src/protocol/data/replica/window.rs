@@ -149,9 +149,15 @@ impl DownloadWindow {
         }
 
         self.round_trip = self.round_trip.min(delay);
+        // Whatever a short response takes beyond the round trip, it has waited behind other traffic.
+        if len < MIN_BYTES && is_first_since_request && !self.round_trip.is_zero() {
+            self.base_delay = self.round_trip;
+        }
 
         if now > self.arrived_at {
-            self.gap = now.since(self.arrived_at.max(ticket.at + self.round_trip));
+            // The round trip may have been measured behind another link's download.
+            let distance = self.round_trip.min(delay / 2);
+            self.gap = now.since(self.arrived_at.max(ticket.at + distance));
             self.arrived_at = now;
             self.arrived_bytes = 0;
         }

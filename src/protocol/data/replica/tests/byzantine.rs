@@ -277,8 +277,7 @@ fn stall_session(sim: &mut ReplicaSim, link: LinkId) -> Duration {
     });
     let start = sim.net.now();
     // A response that matches no request keeps the session from timing out for inactivity.
-    while sim.replica(0).roots.aborted_sessions(link) == 0
-        && sim.net.now() - start < 3_600 * SECOND
+    while sim.replica(0).roots.aborted_sessions(link) == 0 && sim.net.now() - start < 3_600 * SECOND
     {
         let response = DataMessage::SyncResponse(vec![0, 0, 0, 0, 1, 0, 0, 0, 0].into());
         let result = sim.with(0, |replica, now| {

@@ -131,21 +131,6 @@ fn neighbour_that_announces_progress_is_left_alone_unless_a_confirmation_is_need
 }
 
 #[test]
-fn source_of_a_session_waits_for_its_own_comparison_if_it_has_far_more_entries() {
-    for (entries, is_answered) in [(64, true), (65, false)] {
-        let mut bot = Bot::linked();
-        bot.receive(ANN, DataMessage::Status(with_entries(entries)))
-            .unwrap();
-        bot.replica.start_session(ANN);
-        for (link, is_answered) in [(ANN, is_answered), (BOB, true)] {
-            bot.receive(link, comparison()).unwrap();
-            let is_response = |message: &_| matches!(message, DataMessage::SyncResponse(_));
-            assert_eq!(bot.sent(link).iter().any(is_response), is_answered);
-        }
-    }
-}
-
-#[test]
 fn sessions_and_pulls_keep_their_minimum_intervals() {
     let mut neighbours = linked();
     session(&mut neighbours, 0, Converged);

@@ -63,9 +63,9 @@ fn session_waits_five_seconds_for_its_responses_before_it_makes_way() {
 ///
 #[test]
 fn comparison_waits_only_if_it_states_far_more_entries_itself() {
-    let notes = Vec::from_iter((0..100).map(|key| note(&key.to_string())));
-    for (entries, is_deferred) in [(&notes[..], true), (&notes[..3], false)] {
-        // Ann announces 100 entries. A removal may have voided most of them since.
+    let notes = Vec::from_iter((0..65).map(|key| note(&key.to_string())));
+    for (entries, is_deferred) in [(&notes[..65], true), (&notes[..64], false)] {
+        // Ann announces 100 entries. A removal may have voided some of them since.
         let mut bot = Bot::linked();
         bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
         bot.replica.start_session(ANN);
@@ -81,9 +81,12 @@ fn comparison_waits_only_if_it_states_far_more_entries_itself() {
             &mut store,
         );
         let request = DataMessage::SyncRequest(requests.remove(0));
-        bot.receive(ANN, request).unwrap();
-        let is_response = |it: &DataMessage| matches!(it, DataMessage::SyncResponse(_));
-        assert_eq!(bot.sent(ANN).iter().any(is_response), !is_deferred);
+        // Bob is not the source of the session, and never waits.
+        for (link, is_deferred) in [(ANN, is_deferred), (BOB, false)] {
+            bot.receive(link, request.clone()).unwrap();
+            let is_response = |it: &DataMessage| matches!(it, DataMessage::SyncResponse(_));
+            assert_eq!(bot.sent(link).iter().any(is_response), !is_deferred);
+        }
     }
 }
 

@@ -31,6 +31,22 @@ fn single_response_shows_the_rate_if_the_round_trip_is_known() {
 }
 
 #[test]
+fn short_response_behind_other_traffic_does_not_widen_the_horizon() {
+    let mut window = DownloadWindow::default();
+    window.set_round_trip(SECOND / 10);
+    download(&mut window, 0, 100, &[900]);
+    assert_eq!(window.base_delay(), SECOND / 10);
+}
+
+#[test]
+fn round_trip_that_was_measured_in_a_queue_at_most_doubles_the_estimate() {
+    // 16 kB take 1 s, and the horizon is 2 s.
+    let mut window = DownloadWindow::default();
+    window.set_round_trip(SECOND);
+    assert_eq!(download(&mut window, 5_000, 16_000, &[1_000]), 2 * 32);
+}
+
+#[test]
 fn window_exceeds_neither_eight_times_the_proven_rate_nor_4_mib() {
     let mut window = DownloadWindow::default();
     assert_eq!(download(&mut window, 0, 16_000, &[1_000, 1_001]), 511);
