@@ -1,11 +1,11 @@
 //! Texts that were taken back, at bots that have received different versions.
 
-use interbot::api::{self, InvitedRole};
+use interbot::api;
 use interbot::sim::Sim;
 use interbot_chat::{Message, Role};
 
 use crate::support::{CHANNEL, ChatBot, assert_contains, community, millis, seconds};
-use crate::versions::{admit, text};
+use crate::versions::text;
 
 async fn assert_hidden(bot: &ChatBot, secret: &str) {
     let before = text(bot, "wiki").await;
@@ -42,7 +42,8 @@ fn retracted_text_is_hidden_at_a_bot_that_was_off_or_joins_later() {
 
             bob.ask("joe", "learn wiki = public").await;
             let cleo = ChatBot::open(&sim, &sim.restart(&cleo.bot).await, "cleo");
-            let new = admit(&sim, &ann, "new", InvitedRole::Reader).await;
+            let new = ChatBot::open(&sim, &sim.admit("new", &ann.bot).await, "new");
+            sim.sleep(seconds(30)).await;
             assert_hidden(&new, "hunter2").await;
             assert_hidden(&cleo, "hunter2").await;
 

@@ -51,6 +51,7 @@ fn record_outlasts_its_bots_absence_until_a_start_without_the_setting() {
         let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
         list(&sim, &teabot, &[CHANNEL]).await;
         sim.stop(&teabot.bot).await;
+        sim.stop(&mugbot.bot).await;
         let mugbot = ChatBot::open(&sim, &sim.restart(&mugbot.bot).await, "mugbot");
         sim.sleep(seconds(30)).await;
         assert!(is_separate(&sim, &mugbot, CHANNEL).await);

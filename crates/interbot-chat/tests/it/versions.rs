@@ -10,7 +10,7 @@ use crate::support::{
     CHANNEL, ChatBot, assert_contains, community, millis, paste, seconds, visible,
 };
 
-pub(crate) async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
+async fn admit(sim: &Sim, voter: &ChatBot, name: &str, role: InvitedRole) -> ChatBot {
     let invite = api::Invite::new().with_role(role);
     let invitation = voter.bot.request(invite).await.unwrap();
     let bot = ChatBot::open(sim, &sim.join(name, invitation).await, name);
