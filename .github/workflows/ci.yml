@@ -31,7 +31,7 @@ jobs:
           - library
           - program system
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/steps
         with:
           script: run
@@ -48,7 +48,7 @@ jobs:
         # only one that runs the plugins.
         steps: [workspace, smoke, cross corpora, integrations]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/steps
         with:
           script: long
@@ -63,7 +63,7 @@ jobs:
       matrix:
         os: [macos-latest, windows-latest]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: dtolnay/rust-toolchain@stable
       - run: cargo test --locked --no-fail-fast -p interbot -p interbot-tests -p interbot-chat -p interbot-os -p interbot-host -p interbot-cli
       - run: cargo run --locked -p interbot-cli -- demo
@@ -75,7 +75,7 @@ jobs:
     name: Security advisories
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           arguments: --workspace

@@ -32,12 +32,12 @@ jobs:
           - peers
           - release image
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/steps
         with:
           script: long
           steps: ${{ matrix.steps }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: ${{ matrix.steps }}

@@ -16,7 +16,7 @@ jobs:
     name: Verify the version and the crates
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: dtolnay/rust-toolchain@stable
       - name: Compare the tag with the manifests and the changelog
         if: github.ref_type == 'tag'
@@ -49,26 +49,27 @@ jobs:
       TARGET: ${{ matrix.target }}
       CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: dtolnay/rust-toolchain@stable
         with:
           targets: ${{ matrix.target }}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - if: endsWith(matrix.target, '-musl')
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends musl-tools
+          sudo apt-get install -y --no-install-recommends musl-tools linux-libc-dev
           echo "CC_${TARGET//-/_}=musl-gcc" >>"$GITHUB_ENV"
       - if: endsWith(matrix.target, '-musleabihf')
         run: |
           sudo dpkg --add-architecture armhf
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends gcc-arm-linux-gnueabihf musl-dev:armhf qemu-user
+          sudo apt-get install -y --no-install-recommends gcc-arm-linux-gnueabihf musl-dev:armhf \
+            linux-libc-dev:armhf qemu-user
           echo "CC_${TARGET//-/_}=arm-linux-musleabihf-gcc" >>"$GITHUB_ENV"
           echo CARGO_TARGET_ARMV7_UNKNOWN_LINUX_MUSLEABIHF_LINKER=arm-linux-gnueabihf-gcc >>"$GITHUB_ENV"
       - run: pip install -r crates/interbot-cli/python/requirements-dev.txt -r tests/system/requirements.txt
@@ -95,7 +96,7 @@ jobs:
         env:
           FOREIGN_COMMAND: ${{ matrix.emulator }} ${{ github.workspace }}/target/${{ matrix.target }}/release/interbot
         run: python -m pytest tests/system -m foreign
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: dist
@@ -111,7 +112,7 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: dtolnay/rust-toolchain@stable
       - uses: rust-lang/crates-io-auth-action@v1
         id: auth
@@ -128,7 +129,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { path: dist, merge-multiple: true }
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
@@ -143,12 +144,12 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           registry-url: https://registry.npmjs.org
       # Every platform builds the same main package. Merging the artifacts would write it concurrently.
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { path: dist, pattern: "*-*-*" }
       - name: Publish the binaries, then the package that depends on them
         run: |
@@ -166,16 +167,16 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: { path: dist, pattern: "*-linux-musl", merge-multiple: true }
       - name: Unpack the binaries
         run: |
           mkdir -p context/{amd64,arm64}
           tar -C context/amd64 --strip-components 1 -xf dist/archives/*x86_64*.tar.gz
           tar -C context/arm64 --strip-components 1 -xf dist/archives/*aarch64*.tar.gz
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: docker/setup-buildx-action@v4
+      - uses: docker/login-action@v4
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
@@ -196,7 +197,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { path: dist, pattern: "*-*-*", merge-multiple: true }
       - working-directory: dist/archives
         env:

@@ -19,10 +19,10 @@ runs:
         toolchain: ${{ inputs.steps == 'fuzz' && 'nightly' || '1.100' }}
         components: clippy, rustfmt
         targets: thumbv7em-none-eabihf, wasm32-unknown-unknown, x86_64-unknown-linux-musl
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v7
       with:
         node-version: 26
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
     # Debian packages and network namespaces need root. A tool that cannot be installed fails the job.
     - shell: bash
       env:
