@@ -33,7 +33,10 @@ async def run_client(karma: interbot.Counter) -> str | None:
         async with client:
             # By default, the client would keep the hold while it waits for up to 17 minutes.
             await client.start(TOKEN, reconnect=False)
-    except OUTAGES as error:
+    except (*OUTAGES, AttributeError) as error:
+        # discord.py raises the latter if the gateway drops the connection before its greeting.
+        if isinstance(error, AttributeError) and client.ws is not None:
+            raise
         print(f"Discord is unreachable: {error!r}", file=sys.stderr)
         return None
     except discord.LoginFailure as error:

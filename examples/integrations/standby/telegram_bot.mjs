@@ -8,9 +8,7 @@ const RETRY_DELAY_MS = 10_000;
 const POLL_SECONDS = 10;
 
 const { INVITATION, TELEGRAM_API, TELEGRAM_TOKEN } = process.env;
-// By default, a request on a dead connection would keep the hold for 500 seconds.
-const client = { apiRoot: TELEGRAM_API, timeoutSeconds: POLL_SECONDS + 5 };
-const telegram = new Bot(TELEGRAM_TOKEN, { client });
+const telegram = new Bot(TELEGRAM_TOKEN, { client: { apiRoot: TELEGRAM_API } });
 const bot = await open("state", { invitation: INVITATION });
 
 telegram.command("praise", async (context) => {
@@ -25,11 +23,16 @@ let offset = 0;
 
 // Polls until Telegram is unreachable. `telegram.start()` would keep the hold and try again.
 async function poll({ signal }) {
+  // By default, a request on a dead connection would keep the hold for 500 seconds. grammY's option
+  // `timeoutSeconds` would also end a handler's uploads.
+  const limit = () => AbortSignal.any([signal, AbortSignal.timeout((POLL_SECONDS + 5) * 1000)]);
   try {
-    telegram.botInfo = await telegram.api.getMe(signal);
-    await telegram.api.deleteWebhook({}, signal);
+    telegram.botInfo = await telegram.api.getMe(limit());
+    await telegram.api.deleteWebhook({}, limit());
     while (true) {
-      const updates = await telegram.api.getUpdates({ offset, timeout: POLL_SECONDS }, signal);
+      // Without a list, Telegram would keep the one that an earlier program has set for this token.
+      const request = { offset, timeout: POLL_SECONDS, allowed_updates: [] };
+      const updates = await telegram.api.getUpdates(request, limit());
       for (const update of updates) {
         offset = update.update_id + 1;
         await telegram.handleUpdate(update).catch((error) => console.error(error.message));
