@@ -235,14 +235,18 @@ pub async fn import(
 
     // Skip the keys that already have the same value and expiry. Normalising makes equal JSON
     // values equal as text.
-    let content = |entry: &BatchEntry| (entry.value.clone().normalised(), entry.expires_at);
-    let (present, _) = writable(bot, &batch.namespace, batch.kind, Order::Key).await?;
-    let present: HashMap<_, _> = present.iter().map(|it| (&it.key, content(it))).collect();
-    let (equal, mut entries): (Vec<_>, Vec<_>) = entries
-        .into_iter()
-        .partition(|entry| present.get(&entry.key) == Some(&content(entry)));
+    let (mut present, _) = writable(bot, &batch.namespace, batch.kind, Order::Key).await?;
+    present.sort_by(|a, b| a.key.cmp(&b.key));
+    let is_equal = |entry: &mut BatchEntry| {
+        let Ok(index) = present.binary_search_by(|it| it.key.cmp(&entry.key)) else {
+            return false;
+        };
+        let (old, new) = (&present[index].value, &entry.value);
+        present[index].expires_at == entry.expires_at
+            && (old == new || old.clone().normalised() == new.clone().normalised())
+    };
     let mut report = api::BatchReport::default();
-    report.skipped = equal.into_iter().map(|entry| entry.key).collect();
+    report.skipped = entries.extract_if(.., is_equal).map(|it| it.key).collect();
     on_report(report);
 
     // The node refuses dates in a batch that overwrites. So the dated entries are first written in

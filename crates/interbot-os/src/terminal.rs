@@ -31,7 +31,16 @@ pub fn escape_prose(text: &str) -> String {
     escape_where(text, is_disruptive)
 }
 
+/// Returns `true` if `text` has only printable ASCII. Without an early exit, the loop is vectorised.
+fn is_printable_ascii(text: &str) -> bool {
+    let bytes = text.bytes();
+    bytes.fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
+}
+
 fn escape_where(text: &str, needs_escape: fn(char) -> bool) -> String {
+    if is_printable_ascii(text) {
+        return text.into();
+    }
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         if needs_escape(character) {
@@ -47,6 +56,9 @@ fn escape_where(text: &str, needs_escape: fn(char) -> bool) -> String {
 /// characters between its tokens must be line feeds.
 #[must_use]
 pub fn escape_json(json: &str) -> String {
+    if is_printable_ascii(json) {
+        return json.into();
+    }
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
         if character != '\n' && is_unsafe(character) {

@@ -7,6 +7,8 @@ mod tests;
 mod text;
 
 use alloc::string::String;
+#[cfg(feature = "serde")]
+use alloc::{borrow::Cow, boxed::Box};
 use core::fmt;
 
 use bytes::Bytes;
@@ -118,8 +120,9 @@ impl Json {
     /// Returns [`InvalidValue`](ErrorKind::InvalidValue) if it is not valid, or is not the JSON
     /// form of a `T`.
     pub fn decode<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
-        let text =
-            text::compact(&self.0).map_err(|error| Error::new(ErrorKind::InvalidValue, error))?;
+        let text = text::parse(&self.0)
+            .and_then(text::compact_raw)
+            .map_err(|error| Error::new(ErrorKind::InvalidValue, error))?;
         serde_json::from_str(&text).map_err(|error| Error::new(ErrorKind::InvalidValue, error))
     }
 }
@@ -150,8 +153,9 @@ impl serde::Serialize for Json {
         }
         // The value may come unchecked from another member. Compact it, because line breaks in it
         // would split a message of a line-delimited protocol.
-        match text::compact(&self.0) {
-            Ok(text) => RawValue::from_string(text)
+        match text::parse(&self.0).and_then(|raw| Ok((raw, text::compact_raw(raw)?))) {
+            Ok((raw, text)) if text.len() == raw.get().len() => raw.serialize(to),
+            Ok((_, text)) => RawValue::from_string(text.into_owned())
                 .map_err(serde::ser::Error::custom)?
                 .serialize(to),
             Err(_) => to.collect_map([("$invalid_json", String::from_utf8_lossy(&self.0))]),
@@ -165,7 +169,10 @@ impl<'de> serde::Deserialize<'de> for Json {
         if !from.is_human_readable() {
             return Bytes::deserialize(from).map(Self);
         }
-        let raw = alloc::boxed::Box::<RawValue>::deserialize(from)?;
-        Self::parse(raw.get()).map_err(serde::de::Error::custom)
+        let raw = Box::<RawValue>::deserialize(from)?;
+        match text::compact_raw(&raw).map_err(serde::de::Error::custom)? {
+            Cow::Owned(text) => Ok(Self::from_raw(text)),
+            Cow::Borrowed(_) => Ok(Self::from_raw(Box::<str>::from(raw).into_string())),
+        }
     }
 }

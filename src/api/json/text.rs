@@ -1,5 +1,6 @@
 //! Operations on JSON text that never convert its numbers.
 
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,11 +22,21 @@ pub(super) enum InvalidJson {
 
 /// Checks that `text` is a valid value, and returns it without white space between its tokens.
 pub(super) fn compact(text: &[u8]) -> Result<String, InvalidJson> {
-    // Parsing a `RawValue` checks the grammar without recursion. It checks neither the depth nor
-    // that surrogates are paired, so the loop below does.
-    let raw: &RawValue = serde_json::from_slice(text).map_err(InvalidJson::Syntax)?;
+    Ok(compact_raw(parse(text)?)?.into_owned())
+}
 
+/// Checks the grammar of `text`, without recursion. [`compact_raw`] checks the rest.
+pub(super) fn parse(text: &[u8]) -> Result<&RawValue, InvalidJson> {
+    serde_json::from_slice(text).map_err(InvalidJson::Syntax)
+}
+
+/// Checks the depth of `raw` and that its surrogates are paired, and removes its white space.
+pub(super) fn compact_raw(raw: &RawValue) -> Result<Cow<'_, str>, InvalidJson> {
     let mut rest = raw.get();
+    if !rest.starts_with(['[', '{']) && !rest.contains('\\') {
+        return Ok(rest.into());
+    }
+
     let mut compact = String::with_capacity(rest.len());
     let mut depth = 0;
     while let Some(first) = rest.bytes().next() {
@@ -47,7 +58,7 @@ pub(super) fn compact(text: &[u8]) -> Result<String, InvalidJson> {
         }
         compact.push_str(token);
     }
-    Ok(compact)
+    Ok(compact.into())
 }
 
 /// Returns the length, with both quotes, of the string with which `text` starts.

@@ -409,7 +409,10 @@ impl Facts {
             let has_query = |fact: Preview<'_>| fold(&text::plain(&fact.text)).contains(&query);
             if key.contains(&query) {
                 by_key.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
-            } else if by_text.len() < limit && peek(&entry).is_some_and(has_query) {
+            } else if by_text.len() < limit
+                && may_contain(&entry, &query)
+                && peek(&entry).is_some_and(has_query)
+            {
                 by_text.extend(self.decode(&entry).and_then(Fact::unless_forgotten));
             }
         }
@@ -511,6 +514,15 @@ struct Preview<'a> {
     #[serde(borrow)]
     text: Cow<'a, str>,
     changed_at: Option<UnixMillis>,
+}
+
+/// Returns `false` if the JSON of `entry` shows without parsing that it lacks the folded `query`.
+fn may_contain(entry: &Entry, query: &str) -> bool {
+    // Any other byte can change when the text is unescaped, cleaned or folded.
+    let is_plain = |all, byte: &u8| all & matches!(byte, b' '..=b'[' | b']'..=b'~');
+    let json = entry.value.as_bytes();
+    !json.iter().fold(true, is_plain)
+        || String::from_utf8(json.to_ascii_lowercase()).is_ok_and(|json| json.contains(query))
 }
 
 /// Reads a factoid without the checks of [`Facts::decode`], which cost several times as much.

@@ -11,7 +11,7 @@ use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use super::author::parse_author;
+use super::author::{parse_author, serialize_author};
 use super::number;
 use super::report::{Rejection, too_large};
 use crate::error::{Result, invalid};
@@ -50,7 +50,10 @@ pub(super) struct Row {
     pub(super) expires_at: Option<UnixMillis>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) written_at: Option<UnixMillis>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "serialize_author"
+    )]
     pub(super) author: Option<BotId>,
     /// `true` if the author is the bot that made the export.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
