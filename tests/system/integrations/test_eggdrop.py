@@ -322,6 +322,8 @@ def test_commands_that_send_a_line_return_the_same_as_on_a_stock_bot(testbed, se
                 {fileresend $idx menu $nick}
                 {*pub:seen $nick $uhost $handle $channel joe}
                 {putkick $channel $::botnick}
+                {pushmode $channel -b *!*@old.example; flushmode $channel}
+                {putkick $channel $::botnick}
                 {pushmode $channel +m; flushmode $channel}
                 {resetchan $channel}
             } { puts $results [list $command [catch $command result] $result] }
@@ -336,7 +338,7 @@ def test_commands_that_send_a_line_return_the_same_as_on_a_stock_bot(testbed, se
         ann.expect(nick=name, command="JOIN")
         PartyLine(testbed, name).ask(".files", "file system")
     server.await_bots("egg")
-    ann.send(f"MODE {CHANNEL} +oo stock egg")
+    ann.send(f"MODE {CHANNEL} +oob stock egg *!*@old.example")
 
     ann.say(CHANNEL, "!send")
     for name in "stock", "egg":
