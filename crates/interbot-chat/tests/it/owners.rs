@@ -439,3 +439,20 @@ fn closed_rename_does_not_read_as_a_promotion() {
         assert_contains(&answer, "(\"teabot\") to \"mugbot\".");
     });
 }
+
+#[test]
+fn command_for_another_bot_reaches_the_owner_in_single_backticks() {
+    Sim::run(1, async |sim| {
+        let [teabot] = community(&sim, ["teabot"]).await;
+        let invitation = teabot.bot.invite_as(InvitedRole::Learner).await.unwrap();
+        let learner = sim.join("mugbot", invitation).await;
+        sim.sleep(seconds(30)).await;
+        sim.stop(&learner).await;
+
+        let backup = sim.back_up(&teabot.bot);
+        let teabot = ChatBot::open(&sim, &sim.restore(&teabot.bot, &backup).await, "teabot");
+        sim.sleep(seconds(600)).await;
+        let said = teabot.notices().join(" ") + &teabot.command("status").await;
+        assert_contains(said, "or to run `interbot doctor`.");
+    });
+}
