@@ -81,15 +81,18 @@ impl Rules {
                 "byzantine or crash",
             ),
             "threshold" => (
-                "the share of all voters that passes a proposal at once",
+                "the share of all voters that passes a proposal at once; with none, each proposal \
+                 stays open for its whole period",
                 "a whole percentage from 51 to 100, or none",
             ),
             "min-yes" => (
-                "the yes votes that a proposal needs at its deadline",
+                "the yes votes that a proposal needs at its deadline; auto is one more than the \
+                 tolerated number of malicious voters, and at least 2",
                 "a number from 1 to 65535, all or auto",
             ),
             "min-available" => (
-                "the voters that must be online for any decision",
+                "a lower limit on the voters that must be online; any decision also needs a majority \
+                 of them, or about two thirds if they may be malicious",
                 "a number from 1 to 100",
             ),
             "remove-non-voters" => (

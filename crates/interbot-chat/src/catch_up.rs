@@ -22,6 +22,18 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(12);
 pub(crate) const POLL_INTERVAL_MS: u64 = 200;
 
+/// The age that an import gives an undated row which must lose to the writes of other members: 50
+/// years. With a fixed date, the records of two imports into one log would be interleaved.
+pub const BACKDATING_MS: u64 = 50 * YEAR_MS;
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// Returns `true` if `date` is so old that an import has made it up. Do not show such a date.
+#[must_use]
+pub const fn is_dated_back(date: UnixMillis, now: UnixMillis) -> bool {
+    // The importing bot's clock may be ahead of this one.
+    date.0 <= now.0.saturating_sub(BACKDATING_MS - YEAR_MS)
+}
+
 /// Whose data a bot must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Requirement {

@@ -17,7 +17,9 @@ use crate::commands::karma_key;
 use crate::facts::{CHANNEL_SEPARATOR, Fact, KeyScope};
 use crate::{bans, facts, invalid, karma};
 
-pub use crate::catch_up::{Dating, Requirement, catch_up, dating, obstacle};
+pub use crate::catch_up::{
+    BACKDATING_MS, Dating, Requirement, catch_up, dating, is_dated_back, obstacle,
+};
 pub use crate::exclusion::exclusively;
 pub use crate::facts::{date_factoids, factoid_entry};
 pub use crate::rejection::Rejection;

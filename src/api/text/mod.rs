@@ -34,7 +34,7 @@ pub(crate) const TWO_VOTERS: &str = "gives the community exactly two voters, so 
     is safer";
 
 /// Returns the start of a bot's id, followed by its name if it has one.
-fn label(bot: &NamedBot) -> String {
+pub(crate) fn label(bot: &NamedBot) -> String {
     let id = &bot.id.to_string()[..SHOWN_ID_LEN];
     if bot.name.is_empty() {
         id.into()

@@ -1,13 +1,14 @@
 //! Looking up proposals.
 
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{Reply, RequestContext, invalid_argument, millis};
+use crate::api::text::label;
 use crate::api::{self, Error, ErrorKind, ProposalId, Response};
 use crate::node::core::Core;
-use crate::protocol::membership::{Decision, Ledger, ProposalRecord};
+use crate::protocol::membership::{Change, Decision, Ledger, ProposalRecord};
 
 /// The proposal that an owner has referred to.
 pub(super) struct FoundProposal<'a> {
@@ -66,7 +67,7 @@ pub(super) fn describe(
         own_vote: pending.or(committed),
         remaining_ms: decision.is_none().then(|| millis(remaining)),
         warnings: match decision {
-            None => api::text::warnings(ledger, &proposal.change, core.id()),
+            None => warnings(core, ledger, &proposal.change),
             Some(_) => Vec::new(),
         },
         ..api::text::describe_proposal(ledger, proposal, decision)
@@ -106,4 +107,30 @@ pub(super) fn get_proof(cx: &RequestContext<'_>, params: &api::GetProof) -> Resu
         community: cx.core.community().to_string(),
         checkpoint: found.ledger.tip(),
     })))
+}
+
+/// Returns the sentences that this bot's owner should read before agreeing to `change`.
+pub(super) fn warnings(core: &Core, ledger: &Ledger, change: &Change) -> Vec<String> {
+    let mut warnings = api::text::warnings(ledger, change, core.id());
+    let Change::Amend(new) = change else {
+        return warnings;
+    };
+
+    // Only a member itself knows which of its entries are spare, and so do not count (E-4.1).
+    let old = ledger.state().rules();
+    let exceeds = |used, old, new| new < old && new < used;
+    let affected = core.store().usage_by_author().filter(|(author, usage)| {
+        ledger.state().role(author).is_some()
+            && (exceeds(usage.entries, old.max_entries, new.max_entries)
+                || exceeds(usage.bytes, old.max_bytes, new.max_bytes))
+    });
+    let names = Vec::from_iter(affected.map(|(id, _)| label(&core.members().named(id))));
+    if !names.is_empty() {
+        warnings.push(format!(
+            "The new quota is below what is stored by {}. Nothing is deleted, but a member can add \
+             data only while its current values fit.",
+            names.join(", ")
+        ));
+    }
+    warnings
 }

@@ -91,7 +91,8 @@ impl fmt::Display for JoinState {
                  make. Review the changes, and compare the branch with a second member."
             }
             Self::InvalidInvitation => {
-                "The invitation has expired or was already used. Ask a member for a new one."
+                "The invitation has expired or was already used, or it is only for a bot that is \
+                 still a member. Ask a member for a new one that admits a bot."
             }
             Self::Revoked => {
                 "The invitation was revoked, by the inviter's owner or by a recovery or restore. \

@@ -13,6 +13,7 @@ use super::Chat;
 use super::spelling::with_other_apostrophe;
 use crate::bans::{BanRequest, Scope, require_membership};
 use crate::case::fold;
+use crate::catch_up::is_dated_back;
 use crate::commands::{Command, Reply, ReplyStyle, TypedScope, describe, help};
 use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key};
 use crate::mask::Mask;
@@ -295,10 +296,11 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
         } else {
             format!("{} via ", version.user)
         };
-        // Only an import can date a write back to 0, which is no real time to show an age for.
-        let age = match version.written_at.0 {
-            0 => "imported".into(),
-            at => text::duration(Duration::from_millis(now.0.saturating_sub(at))) + " ago",
+        let age = if is_dated_back(version.written_at, now) {
+            "imported".into()
+        } else {
+            let age_ms = now.0.saturating_sub(version.written_at.0);
+            text::duration(Duration::from_millis(age_ms)) + " ago"
         };
         format!(
             "Version #{number}: {content} ({user}{}, {age})",

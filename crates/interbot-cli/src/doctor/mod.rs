@@ -20,6 +20,7 @@ use crate::error::Result;
 use crate::finding::{Finding, Outcome};
 use crate::output::{Output, Table, Tone, count, token};
 use crate::permissions;
+use crate::run::pending_report;
 
 /// A finding, with the name of its check.
 #[derive(Clone, Debug, Serialize)]
@@ -35,7 +36,11 @@ pub(crate) fn diagnose(
     facts: &Facts,
     reachability: Option<&Reachability>,
 ) -> Vec<Check> {
-    let mut findings = facts.findings(reachability.and_then(Reachability::proxy));
+    let mut findings = Vec::from_iter(pending_report(data_dir).map(|report| {
+        let message = format_args!("this bot is moving to another community. {report}");
+        ("move", Finding::warning(message))
+    }));
+    findings.extend(facts.findings(reachability.and_then(Reachability::proxy)));
     findings.extend(reachability.into_iter().flat_map(|one| one.findings(facts)));
     in_order(data_dir, findings)
 }

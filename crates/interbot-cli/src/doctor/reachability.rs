@@ -18,9 +18,9 @@ use crate::run::rpc::{CHECK_RELAYS, NOT_CONNECTED};
 
 /// What the owner of a bot that is not reachable from the internet can do.
 const REMEDY: &str = if cfg!(feature = "iroh") {
-    "forward a port and use --advertise, or ask a member with a public address for --serve-relay"
+    "forward a port and set `advertise`, or ask a member with a public address for --serve-relay"
 } else {
-    "forward a port and use --advertise, or use a program with the feature `iroh` and a relay"
+    "forward a port and set `advertise`, or use a program with the feature `iroh` and a relay"
 };
 
 /// The results of a bot's attempts to reach its own addresses and its relays.
@@ -104,7 +104,10 @@ impl Reachability {
             // A bot with a proxy cannot use a relay, and a forwarded port would reveal its IP
             // address.
             let remedy = match self.own.proxy {
-                Some(_) => "set up an onion service and use --advertise",
+                Some(_) => "set up an onion service and set `advertise`",
+                None if self.own.listeners.is_empty() => {
+                    "set `listen` in this bot's settings, as in 0.0.0.0:7700"
+                }
                 None => REMEDY,
             };
             // Most bots at home or in a local network have no public address. That is no problem
@@ -157,14 +160,14 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
     let listeners = listeners.collect::<Vec<_>>().join(" or ");
 
     let advice = if listeners.is_empty() {
-        "this bot does not listen, so add --listen".into()
+        "this bot does not listen, so set `listen`".into()
     } else if is_onion {
         format!("check that Tor is online, and forwards the service to {listeners}")
     } else if is_websocket(address) {
         format!("check that this address leads to {listeners}")
     } else {
         format!(
-            "check --advertise, the firewall and port forwarding to {listeners}; some routers \
+            "check `advertise`, the firewall and port forwarding to {listeners}; some routers \
              forward only connections from outside"
         )
     };

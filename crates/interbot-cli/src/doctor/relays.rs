@@ -22,7 +22,7 @@ impl RelayCheck {
         };
         match self.is_own {
             true => finding
-                .advise("check --advertise, the firewall and port forwarding for both TCP and UDP"),
+                .advise("check `advertise`, the firewall and port forwarding for both TCP and UDP"),
             false => finding,
         }
     }

@@ -8,6 +8,7 @@ use interbot::api::{
     SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
+use interbot_chat::import::is_dated_back;
 
 use super::events::describe_progress;
 use super::{
@@ -126,8 +127,8 @@ pub(crate) fn membership(status: &Status) -> Cell {
         Some(joining) if has_failed(joining) => Tone::Bad.cell(&joining.message),
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
         None => problem(
-            "not a member; to return, give an invitation to `interbot migrate -` or, in a Rust \
-             program, to `Builder::create_or_join`",
+            "not a member; to return, get a new invitation, and send ``interbot join INVITATION`` \
+             to the bot in a private chat, or give it to `interbot migrate -`",
         ),
     }
 }
@@ -348,8 +349,8 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
     let effect = match role {
         // This only leads a bot that is a member already back to the community.
         InvitedRole::Rejoin => format!(
-            "Until {expiry}, a member that still has its key can return with this. It admits no \
-             new member."
+            "Until {expiry}, a member that still has its key can return with this after losing its \
+             data directory. It admits no new bot, and none that has left or was removed."
         ),
         _ => format!("Send this privately. It admits one bot until {expiry}."),
     };
@@ -359,7 +360,10 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
     } else {
         " --name NAME"
     };
-    format!("{effect} Ask the bot's owner to run ``interbot join -{name}``, and to paste it.")
+    format!(
+        "{effect} Ask the bot's owner to run ``interbot join -{name}`` and to paste it, or to send \
+         ``interbot join INVITATION`` to the bot in a private chat."
+    )
 }
 
 pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {
@@ -484,8 +488,8 @@ pub(crate) fn history(revisions: &[Revision]) -> Table {
 }
 
 pub(crate) fn optional_time(at: Option<UnixMillis>) -> Cell {
-    // An imported value of unknown age is dated 0.
-    Tone::Muted.cell(at.filter(|at| at.0 > 0).map_or("-".into(), time))
+    let known = at.filter(|at| !is_dated_back(*at, now()));
+    Tone::Muted.cell(known.map_or("-".into(), time))
 }
 
 fn or_dash(text: &str) -> Cell {

@@ -5,17 +5,13 @@ use std::time::Duration;
 
 use interbot::UnixMillis;
 use interbot::api::{self, BatchEntry, MergeKind};
-use interbot_chat::import::{Dating, dating};
+use interbot_chat::import::{BACKDATING_MS, Dating, dating};
 use interbot_host::transfer::scan_entries;
 
 use super::catch_up::announcer;
 use crate::error::Result;
 use crate::output::now;
 use crate::session::Session;
-
-/// The age of an undated row that must lose to the writes of other members: 50 years. With a fixed
-/// date, the records of two imports into one log would be interleaved.
-const BACKDATING_MS: u64 = 50 * 365 * 86_400_000;
 
 /// Dates the undated `entries` of a map back, and returns `true`, if another member may have keys
 /// that this bot cannot skip. With the present time, they would replace that member's values.

@@ -16,6 +16,9 @@ use crate::session::{Session, connect};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long `stop` waits for the data directory to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How a former member that runs in a Rust program returns.
+const EMBEDDED_RETURN: &str =
+    "This bot runs in a Rust program, which takes the invitation in `Builder::create_or_join`.";
 
 #[derive(Subcommand)]
 pub(crate) enum StatusVerb {
@@ -85,9 +88,16 @@ impl StatusVerb {
             Self::Status => {
                 // A bot without a ledger has no health report.
                 let health = session.request(api::GetHealth::new()).await.ok();
+                // Only a bot that this program runs has the methods for a move.
+                let report = session.client.call("migration_report", json!({})).await;
+                let is_embedded = report.map(|_: Option<String>| ()).is_err();
                 session
                     .show(api::GetStatus::new(), |status| {
-                        views::status(status, health.as_ref()).to_string()
+                        let table = views::status(status, health.as_ref()).to_string();
+                        match is_embedded && !status.is_member && status.joining.is_none() {
+                            true => format!("{}\n{EMBEDDED_RETURN}", table.trim_end()),
+                            false => table,
+                        }
                     })
                     .await
             }

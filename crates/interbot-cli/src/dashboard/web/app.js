@@ -125,10 +125,11 @@ function describeAccess({ is_read_only, is_writer, is_voter, rules }) {
 }
 
 function showRules({ rules }) {
-  const row = ({ name, value: text }) => [{ text: name, tone: "muted" }, { text, tone: "normal" }];
-  const rows = rules.map(row);
+  const cell = (text, tone = "normal") => ({ text, tone });
+  const rows = rules.map(({ name, value, meaning }) =>
+    [cell(name, "muted"), cell(value), cell(meaning, "muted")]);
   byId("rulebook").hidden = rows.length === 0;
-  show("rules", table({ header: [], rows }));
+  show("rules", table({ header: [], rows }, { isProse: true }));
 }
 
 function showSnapshot(snapshot) {

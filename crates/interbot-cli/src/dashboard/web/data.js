@@ -17,6 +17,9 @@ const COLUMNS = ["Key", "Id", "Value", "Total", "Author", "Written", "Expires"];
 const VALUE_COLUMNS = ["Value", "Author", "Written"];
 const FOREIGN_VALUE =
   "You have selected another member's value, which only that member can change.";
+const UNSEEN_CHANGE =
+  "A member is offline. If it has changed this value, that change is deleted too, unseen.";
+
 const KEEPS_CHANGING =
   "It keeps changing. Stop what writes it, or use `interbot delete`, which does not ask.";
 const FORMATS = { text: "Text", json: "JSON" };
@@ -63,6 +66,7 @@ export class DataBrowser {
   /** The name and kind of each namespace. */
   #namespaces = [];
   #ownId;
+  #isAnyAbsent = false;
 
   constructor() {
     byId("add").onclick = () => this.#add();
@@ -76,6 +80,7 @@ export class DataBrowser {
   /** Updates the list of namespaces from a snapshot. Reads keys only if the selection changes. */
   showNamespaces({ namespaces, namespace_details, member_details }) {
     this.#namespaces = namespace_details;
+    this.#isAnyAbsent = member_details.some(({ route }) => route === "absent");
     this.#ownId = member_details.find(({ route }) => route === "local")?.id;
 
     const select = byId("namespace");
@@ -265,13 +270,15 @@ export class DataBrowser {
       target.kind === PER_AUTHOR
         ? "Only this bot's own value is deleted. Those of other members stay."
         : "It is deleted at every member.";
+    // A counter keeps what a member adds before it has received the deletion.
+    const unseen = this.#isAnyAbsent && ![PER_AUTHOR, COUNTER].includes(target.kind) && UNSEEN_CHANGE;
     readForDialog({ type: "preview_deletion", ...target }, isShown, ({ table: value, seen }) => {
       const placeholder = "It has been deleted or has expired meanwhile.";
       const columns = target.kind === COUNTER ? undefined : VALUE_COLUMNS;
       const shown = table({ ...value, placeholder }, { columns });
       const present = element("div", { id: "present", class: "scroll" }, shown);
       let changes = 0;
-      openDialog(`Delete ${title}?`, [present, paragraph("", effect)], {
+      openDialog(`Delete ${title}?`, [present, paragraph("", effect), paragraph("warning", unseen)], {
         verb: "Delete",
         toAction: (_, warnings) =>
           ({ type: "delete", ...target, seen: warnings.length > 0 ? warnings : seen }),

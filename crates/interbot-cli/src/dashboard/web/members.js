@@ -62,6 +62,9 @@ const LOST_IF_REWRITTEN =
   "A value from before that time is lost too if the bot rewrote it afterwards, before any member " +
   "had received it.";
 
+const IS_OFFLINE =
+  "is offline. Only the writes that have reached another member are kept, and any others are lost.";
+
 const SLOT_STAYS_USED =
   "Its slot stays used until its voting period ends. This bot has three slots for proposals, " +
   "and a fourth for a removal or a demotion to reader.";
@@ -128,6 +131,8 @@ function cutoffChoice({ keeps, replaces, note }) {
 function openMember({ members, member_details, is_voter, decides_alone, is_read_only }, row) {
   const { id: member, name, is_reader } = member_details[row];
   const subject = () => paragraph("id", member);
+  const absence = () =>
+    isAbsent(member_details[row]) && !is_reader && paragraph("warning", `${name} ${IS_OFFLINE}`);
   const cutoffs = (change) =>
     cutoffChoice(DEFAULT_CUTOFFS[is_reader ? "reader" : decides_alone ? `${change}AtOnce` : change]);
   const roleChoice = () => {
@@ -145,7 +150,7 @@ function openMember({ members, member_details, is_voter, decides_alone, is_read_
       [subject(), field("New name", "input", { name: "name", required: "" })],
       ({ name }) => ({ type: "rename", member, name }));
   const remove = () =>
-    propose(`Remove ${name}`, [subject(), cutoffs("removal")],
+    propose(`Remove ${name}`, [subject(), absence(), cutoffs("removal")],
       ({ cutoff }) => ({ type: "remove", member, cutoff: cutoff || null }));
   const actions = [button("Change role", setRole), button("Rename", rename), button("Remove", remove)];
   openDialog(name, [properties(members, row), is_voter && !is_read_only && buttons(actions)]);
