@@ -143,15 +143,15 @@ impl DownloadWindow {
     /// Adjusts the window to `len` bytes that have arrived for the request with this `ticket`.
     pub(super) fn on_response(&mut self, now: Instant, ticket: Ticket, len: u64) {
         let delay = now.since(ticket.at);
+        self.round_trip = self.round_trip.min(delay);
         let is_first_since_request = ticket.received == self.received;
         if is_first_since_request || delay < self.base_delay {
-            self.base_delay = delay.min(MAX_BASE_DELAY);
-        }
-
-        self.round_trip = self.round_trip.min(delay);
-        // Whatever a short response takes beyond the round trip, it has waited behind other traffic.
-        if len < MIN_BYTES && is_first_since_request && !self.round_trip.is_zero() {
-            self.base_delay = self.round_trip;
+            // A response that takes longer than on the slowest line has waited behind other links.
+            let longest = match self.round_trip {
+                Duration::ZERO => MAX_BASE_DELAY,
+                round_trip => round_trip + TARGET_DELAY * len as u32 / MIN_SAMPLE_BYTES as u32,
+            };
+            self.base_delay = delay.min(longest).min(MAX_BASE_DELAY);
         }
 
         if now > self.arrived_at {
