@@ -146,10 +146,10 @@ impl DownloadWindow {
         self.round_trip = self.round_trip.min(delay);
         let is_first_since_request = ticket.received == self.received;
         if is_first_since_request || delay < self.base_delay {
-            // A response that takes longer than on the slowest line has waited behind other links.
+            // A response that takes longer than on half of the slowest line has waited in a queue.
             let longest = match self.round_trip {
                 Duration::ZERO => MAX_BASE_DELAY,
-                round_trip => round_trip + TARGET_DELAY * len as u32 / MIN_SAMPLE_BYTES as u32,
+                round_trip => round_trip + 2 * TARGET_DELAY * len as u32 / MIN_SAMPLE_BYTES as u32,
             };
             self.base_delay = delay.min(longest).min(MAX_BASE_DELAY);
         }

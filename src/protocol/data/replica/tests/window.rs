@@ -34,9 +34,9 @@ fn single_response_shows_the_rate_if_the_round_trip_is_known() {
 fn response_behind_other_traffic_does_not_widen_the_horizon() {
     let mut window = DownloadWindow::default();
     window.set_round_trip(SECOND / 10);
-    // The slowest line takes 0.25 s for these bytes.
+    // Half of the slowest line takes 0.5 s for these bytes.
     download(&mut window, 0, 2_000, &[3_000]);
-    assert_eq!(window.base_delay(), SECOND * 35 / 100);
+    assert_eq!(window.base_delay(), SECOND * 6 / 10);
 }
 
 #[test]
