@@ -25,7 +25,9 @@ impl Config {
 
     /// Returns `true` if `separate_channels` may be meant for a channel that it does not name.
     pub(super) fn may_separate_unlisted(&self) -> bool {
-        self.separates("*") || self.malformed_channels(None).next().is_some()
+        // Without `ping`, only the form of an item shows that the names are those of IRC or Matrix.
+        let mut items = self.separate_channels.iter();
+        self.separates("*") || items.any(|it| self.malformed_channels(Some(it)).next().is_some())
     }
 
     /// Returns a line for the log about each malformed item of `disabled_commands`.

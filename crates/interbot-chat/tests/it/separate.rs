@@ -78,3 +78,14 @@ fn any_member_can_delete_the_record_of_a_bot_that_has_left() {
         assert!(!is_separate(&sim, &mugbot, CHANNEL).await);
     });
 }
+
+#[test]
+fn mistyped_setting_withdraws_no_record() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        list(&sim, &teabot, &[CHANNEL]).await;
+        teabot.reconfigure(|config| config.ping = false);
+        list(&sim, &teabot, &["#tea,"]).await;
+        assert!(is_separate(&sim, &mugbot, CHANNEL).await);
+    });
+}
