@@ -68,7 +68,7 @@ def test_invitation_to_rejoin_says_whom_it_is_for(program, testbed, browser):
     open_dashboard(browser, ann)
     browser.fill("#role", "rejoin")
     browser.click("#invite button")
-    browser.wait_for("#invitation", "none that has left or was removed")
+    browser.wait_for("#invitation", "not for one that has left or was removed")
     check_layouts(browser, "rejoin")
 
     bob = admit([ann], "bob", "learner")

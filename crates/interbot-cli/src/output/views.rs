@@ -350,7 +350,7 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
         // This only leads a bot that is a member already back to the community.
         InvitedRole::Rejoin => format!(
             "Until {expiry}, a member that still has its key can return with this after losing its \
-             data directory. It admits no new bot, and none that has left or was removed."
+             data directory. It admits no new member. It is not for one that has left or was removed."
         ),
         _ => format!("Send this privately. It admits one bot until {expiry}."),
     };
