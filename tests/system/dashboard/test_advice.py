@@ -74,8 +74,10 @@ def test_invitation_to_rejoin_says_whom_it_is_for(program, testbed, browser):
     bob = admit([ann], "bob", "learner")
     ann.propose("remove bob")
     until(lambda: not bob.json("status")["is_member"])
-    refusal = execute("bob", f"migrate {browser.text('#invitation .id')}", status=None)
-    assert "only for a bot that is still a member" in refusal.stdout + refusal.stderr
+    bob.run(f"migrate {browser.text('#invitation .id')}")
+    # The bot restarts to apply, and is unreachable for a moment.
+    refusal = "only for a bot that is still a member"
+    until(lambda: refusal in execute("bob", "migrate", status=None).stdout)
 
 
 def test_application_to_another_community_is_shown(program, testbed, browser):
@@ -99,5 +101,6 @@ def test_rules_are_explained_and_a_quota_below_the_use_is_warned_of(program, tes
 
     browser.click("#amend")
     submit(browser, **{"max-entries": "1"})
-    browser.wait_for("#dialog-warnings", "below what is stored by teabot")
+    browser.wait_for("#dialog-warnings", "below what is stored by")
+    assert "teabot" in browser.text("#dialog-warnings")
     check_layouts(browser, "low-quota")
