@@ -133,7 +133,6 @@ api_types! {
         /// The value.
         pub value: T,
         /// The member that appended the record.
-        #[cfg_attr(feature = "serde", serde(serialize_with = "super::author_serde::serialize"))]
         #[cfg_attr(feature = "serde", serde(deserialize_with = "super::author_serde::deserialize"))]
         pub author: NamedBot,
         /// When the record was appended, by its author's clock.
