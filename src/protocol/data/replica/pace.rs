@@ -46,7 +46,7 @@ impl Pace {
         }
     }
 
-    /// Returns the number of entries that the local store has accepted.
+    /// Returns the number of entries from the session's link that the local store has accepted.
     pub(super) const fn accepted(&self) -> u64 {
         self.accepted
     }

@@ -90,6 +90,35 @@ fn comparison_waits_only_if_it_states_far_more_entries_itself() {
     }
 }
 
+fn accepted(bot: &Bot) -> u64 {
+    bot.replica.session.as_ref().unwrap().accepted()
+}
+
+#[test]
+fn upload_counts_for_the_pace_of_a_session_on_the_same_link() {
+    let mut bot = Bot::linked();
+    bot.replica.start_session(ANN);
+    for (link, key, expected) in [(BOB, "a", 0), (ANN, "b", 1)] {
+        bot.receive(link, upload(&note(key))).unwrap();
+        assert_eq!(accepted(&bot), expected);
+    }
+}
+
+#[test]
+fn entry_that_two_neighbours_offer_counts_for_the_one_that_delivers_its_blob() {
+    let mut bot = Bot::linked();
+    bot.replica.start_session(BOB);
+    let signed = entry(3, 0, "a", &zeros(2_000));
+    for link in [BOB, ANN] {
+        bot.receive(link, upload(&signed)).unwrap();
+    }
+
+    let blob = fragment(blob_of_zeros(2_000), 0, 2_000);
+    bot.receive(BOB, DataMessage::Blobs(vec![blob])).unwrap();
+    assert!(bot.has(&signed));
+    assert_eq!(accepted(&bot), 1);
+}
+
 #[test]
 fn queued_responses_are_limited() {
     let (mut session, _) = start(0, 0);
