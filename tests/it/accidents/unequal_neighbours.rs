@@ -107,6 +107,27 @@ fn download_takes_little_longer_than_from_the_fastest_neighbour_alone() {
 }
 
 #[test]
+fn bot_is_ready_only_with_all_values_although_a_neighbour_freezes() {
+    let situation = Situation {
+        lines: [(100_000, 50); 3],
+        count: 3_000,
+        len: 900,
+        common: 0,
+        restart_at: None,
+    };
+    // By then each neighbour has had a turn, and any of them may be sending.
+    for name in ["ann", "bob", "cleo"] {
+        Sim::run(1, async |sim| {
+            let eve = situation.prepare(&sim).await;
+            wait_for(&sim, &eve, 2_000).await;
+            sim.pause(&sim.bot(name), MINUTE);
+            eve.ready().await.unwrap();
+            assert_eq!(count_of(&eve, "v").await, situation.count, "{name}");
+        });
+    }
+}
+
+#[test]
 fn resumed_download_passes_what_it_has_in_a_few_round_trips() {
     let situation = Situation {
         lines: [(100_000, 600); 3],

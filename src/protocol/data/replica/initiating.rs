@@ -173,7 +173,13 @@ impl Replica {
             return;
         };
         let now = self.now.instant;
-        if session.is_expired(now, false) {
+        let mut others = self.roots.candidates(now, self.entry_count());
+        others.retain(|other| other.id != session.peer());
+
+        // A download that falls silent returns to a neighbour that it has left.
+        let has_stalled = session.silent_at().is_some_and(|at| at <= now)
+            && others.iter().any(|it| self.round.is_postponed(&it.id));
+        if has_stalled || session.is_expired(now, false) {
             let end = match session.accepted() {
                 0 => SessionEnd::Finished(SyncOutcome::Aborted),
                 _ => SessionEnd::Stalled,
@@ -181,9 +187,8 @@ impl Replica {
             return self.finish_session(end);
         }
 
-        let mut untried = self.roots.candidates(now, self.entry_count());
-        untried.retain(|other| other.id != session.peer() && self.round.is_untried(&other.id));
-        untried.retain(|other| !self.is_outpaced(other.link));
+        let mut untried = others;
+        untried.retain(|other| self.round.is_untried(&other.id) && !self.is_outpaced(other.link));
         let is_behind_pace = session.pace().turn_ends_at().is_some_and(|at| at <= now)
             && untried.iter().any(|other| self.is_alternative(other));
 

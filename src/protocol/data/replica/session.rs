@@ -157,10 +157,12 @@ impl SyncSession {
     /// Returns the time limit that applies while another neighbour is waiting.
     fn contended_deadline(&self) -> Instant {
         let deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
-        match self.accepted() {
-            0 => deadline,
-            _ => deadline.min(self.last_activity + CONTENDED_RESPONSE_TIMEOUT),
-        }
+        self.silent_at().map_or(deadline, |at| at.min(deadline))
+    }
+
+    /// Returns when a responder that has delivered entries may have frozen, unless it sends more.
+    pub(super) fn silent_at(&self) -> Option<Instant> {
+        (self.accepted() > 0).then(|| self.last_activity + CONTENDED_RESPONSE_TIMEOUT)
     }
 
     fn expires_at(&self) -> Instant {
@@ -173,6 +175,7 @@ impl SyncSession {
     pub(super) fn wake_at(&self, now: Instant) -> Instant {
         let limits = [
             Some(self.contended_deadline()),
+            self.silent_at(),
             self.pace.turn_ends_at(),
             self.drain_until,
         ];
