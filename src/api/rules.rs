@@ -87,12 +87,12 @@ impl Rules {
             ),
             "min-yes" => (
                 "the yes votes that a proposal needs at its deadline; auto is one more than the \
-                 tolerated number of malicious voters, and at least 2",
+                 tolerated number of malicious voters, and at least 2 if there are two voters",
                 "a number from 1 to 65535, all or auto",
             ),
             "min-available" => (
                 "a lower limit on the voters that must be online; any decision also needs a majority \
-                 of them, or about two thirds if they may be malicious",
+                 of all voters, or about two thirds if they may be malicious",
                 "a number from 1 to 100",
             ),
             "remove-non-voters" => (

@@ -91,8 +91,8 @@ impl fmt::Display for JoinState {
                  make. Review the changes, and compare the branch with a second member."
             }
             Self::InvalidInvitation => {
-                "The invitation has expired or was already used, or it is only for a bot that is \
-                 still a member. Ask a member for a new one that admits a bot."
+                "The inviter has refused the invitation: it has expired, was already used, or is \
+                 only for a bot that is still a member. Ask a member for a new one."
             }
             Self::Revoked => {
                 "The invitation was revoked, by the inviter's owner or by a recovery or restore. \

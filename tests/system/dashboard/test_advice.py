@@ -33,7 +33,7 @@ def test_advice_works_for_a_plugin(program, testbed, browser):
     ann.propose("remove bob")
     until(lambda: not bob.json("status")["is_member"])
     open_dashboard(browser, bob)
-    browser.wait_for("#problem", "interbot join INVITATION")
+    browser.wait_for("#problem", "interbot join INVITATION to the bot")
     assert "Builder" not in browser.text("body")
     check_layouts(browser, "former-member")
 
@@ -68,7 +68,7 @@ def test_invitation_to_rejoin_says_whom_it_is_for(program, testbed, browser):
     open_dashboard(browser, ann)
     browser.fill("#role", "rejoin")
     browser.click("#invite button")
-    browser.wait_for("#invitation", "not for one that has left or was removed")
+    browser.wait_for("#invitation", "none that has left or was removed")
     check_layouts(browser, "rejoin")
 
     bob = admit([ann], "bob", "learner")
@@ -88,6 +88,20 @@ def test_application_to_another_community_is_shown(program, testbed, browser):
     open_dashboard(browser, lone)
     browser.wait_for("#problem", "moving to another community")
     check_layouts(browser, "applying")
+
+
+def test_application_to_the_former_community_is_no_move(program, testbed):
+    ann = Bot(testbed, "teabot", "create")
+    bob = admit([ann], "bob", "learner")
+    ann.propose("remove bob")
+    until(lambda: not bob.json("status")["is_member"])
+    invitation = ann.json("invite")["invitation"]
+    ann.stop()
+    bob.run(f'rpc migrate \'{{"invitation": "{invitation}"}}\'')
+    # The bot restarts to apply, and is unreachable for a moment.
+    until(lambda: '"phase"' in execute("bob", "status --json", status=None).stdout)
+    findings = execute("bob", "doctor", status=None).stdout
+    assert "membership" in findings and "another community" not in findings
 
 
 def test_rules_are_explained_and_a_quota_below_the_use_is_warned_of(program, testbed, browser):

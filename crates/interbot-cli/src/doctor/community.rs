@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{Finding, Outcome, mention, proposals};
 use crate::error::Result;
-use crate::output::{Tone, count, duration, id_prefix, now, token, views};
+use crate::output::{Tone, count, duration, escape, id_prefix, now, token, views};
 
 /// The clock offset in seconds from which the clock counts as wrong.
 const MAX_CLOCK_OFFSET: u64 = 60;
@@ -192,7 +192,11 @@ impl Facts {
         };
         match self.status.status {
             Some(MemberStatus::Reader) => Finding::ok("reader, so this bot cannot write or post"),
-            _ => Finding::new(outcome, cell.text),
+            _ => Finding {
+                outcome,
+                message: escape(&cell.text),
+                advice: None,
+            },
         }
     }
 

@@ -36,7 +36,8 @@ pub(crate) fn diagnose(
     facts: &Facts,
     reachability: Option<&Reachability>,
 ) -> Vec<Check> {
-    let mut findings = Vec::from_iter(pending_report(data_dir).map(|report| {
+    let report = pending_report(data_dir, &facts.status.community);
+    let mut findings = Vec::from_iter(report.map(|report| {
         let message = format_args!("this bot is moving to another community. {report}");
         ("move", Finding::warning(message))
     }));

@@ -115,7 +115,7 @@ pub(crate) fn follow_command(status: &Status, checkpoint: Checkpoint) -> String 
     }
 }
 
-/// Describes this bot's place in its community.
+/// Describes this bot's place in its community. Its commands must not be completed again.
 pub(crate) fn membership(status: &Status) -> Cell {
     match &status.joining {
         _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
@@ -124,7 +124,7 @@ pub(crate) fn membership(status: &Status) -> Cell {
             Tone::Warning.cell(describe_progress(joining))
         }
         _ if status.is_member => role(status.status),
-        Some(joining) if has_failed(joining) => Tone::Bad.cell(&joining.message),
+        Some(joining) if has_failed(joining) => problem(&joining.message),
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
         None => problem(
             "not a member; to return, get a new invitation, and send ``interbot join INVITATION`` \
@@ -350,7 +350,7 @@ pub(crate) fn invitation_advice(role: InvitedRole, expires_at: UnixMillis) -> St
         // This only leads a bot that is a member already back to the community.
         InvitedRole::Rejoin => format!(
             "Until {expiry}, a member that still has its key can return with this after losing its \
-             data directory. It admits no new member. It is not for one that has left or was removed."
+             data directory. It admits no new member, and none that has left or was removed."
         ),
         _ => format!("Send this privately. It admits one bot until {expiry}."),
     };

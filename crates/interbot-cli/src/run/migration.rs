@@ -23,10 +23,10 @@ const UNREAD_FILE: &str = "last-migration.unread";
 /// A file with the id of the community that the bot applies to, until the outcome is reported.
 const PENDING_FILE: &str = "last-migration.pending";
 
-/// Returns what the bot in `data_dir` has last reported about a move, unless none is under way.
-pub(crate) fn pending_report(data_dir: &Path) -> Option<String> {
-    let is_pending = data_dir.join(PENDING_FILE).exists();
-    is_pending.then(|| read_text(&data_dir.join(REPORT_FILE)).ok())?
+/// Returns the latest report of the bot in `data_dir`, if it is moving away from `community`.
+pub(crate) fn pending_report(data_dir: &Path, community: &str) -> Option<String> {
+    let is_moving = read_text(&data_dir.join(PENDING_FILE)).is_ok_and(|to| to != community);
+    is_moving.then(|| read_text(&data_dir.join(REPORT_FILE)).ok())?
 }
 
 /// A client's request for a migration.

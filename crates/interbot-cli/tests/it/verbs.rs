@@ -184,7 +184,7 @@ fn invitation_to_rejoin_says_that_it_admits_no_new_member() {
     let mut invite = hub.spawn("invite --role rejoin");
     assert_eq!(invite.wait(), Some(0));
     let notes = invite.stderr();
-    assert!(notes.contains("It admits no new member."), "{notes}");
+    assert!(notes.contains("It admits no new member"), "{notes}");
     assert!(!notes.contains("It admits one bot"), "{notes}");
 }
 

@@ -80,7 +80,7 @@ export class DataBrowser {
   /** Updates the list of namespaces from a snapshot. Reads keys only if the selection changes. */
   showNamespaces({ namespaces, namespace_details, member_details }) {
     this.#namespaces = namespace_details;
-    this.#isAnyAbsent = member_details.some(({ route }) => route === "absent");
+    this.#isAnyAbsent = member_details.some((it) => it.route === "absent" && !it.is_reader);
     this.#ownId = member_details.find(({ route }) => route === "local")?.id;
 
     const select = byId("namespace");
