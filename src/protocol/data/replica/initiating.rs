@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::neighbour_roots::{SyncCandidate, is_far_more};
 use super::receive::EntryOrigin;
-use super::round::SessionEnd;
+use super::round::{Place, SessionEnd};
 use super::session::SyncSession;
 use super::{DataMessageError, Replica};
 use crate::ids::LinkId;
@@ -174,11 +174,14 @@ impl Replica {
         };
         let now = self.now.instant;
         let mut others = self.roots.candidates(now, self.entry_count());
-        others.retain(|other| other.id != session.peer());
+        others.retain(|other| other.id != session.peer() && !self.is_outpaced(other.link));
 
-        // A download that falls silent returns to a neighbour that it has left.
+        // A download that falls silent returns to a neighbour that it has left. If that one was
+        // silent too, the cause may be this bot's own line, and a change would only add to its load.
         let has_stalled = session.silent_at().is_some_and(|at| at <= now)
-            && others.iter().any(|it| self.round.is_postponed(&it.id));
+            && others
+                .iter()
+                .any(|it| self.round.place(&it.id) == Place::Postponed);
         if has_stalled || session.is_expired(now, false) {
             let end = match session.accepted() {
                 0 => SessionEnd::Finished(SyncOutcome::Aborted),
@@ -188,7 +191,7 @@ impl Replica {
         }
 
         let mut untried = others;
-        untried.retain(|other| self.round.is_untried(&other.id) && !self.is_outpaced(other.link));
+        untried.retain(|other| self.round.is_untried(&other.id));
         let is_behind_pace = session.pace().turn_ends_at().is_some_and(|at| at <= now)
             && untried.iter().any(|other| self.is_alternative(other));
 

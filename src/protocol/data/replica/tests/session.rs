@@ -1,6 +1,7 @@
 //! The session that a bot initiates, and its limits (R-8, D-14).
 
 use super::*;
+use crate::protocol::data::replica::round::SessionEnd;
 use crate::protocol::data::sync::SyncProgress;
 
 fn start(local_entries: u64, remote_entries: u64) -> (SyncSession, Vec<Bytes>) {
@@ -117,6 +118,24 @@ fn entry_that_two_neighbours_offer_counts_for_the_one_that_delivers_its_blob() {
     bot.receive(BOB, DataMessage::Blobs(vec![blob])).unwrap();
     assert!(bot.has(&signed));
     assert_eq!(accepted(&bot), 1);
+}
+
+#[test]
+fn silent_session_makes_way_for_a_postponed_neighbour_unless_that_has_stalled() {
+    for (end, next) in [(SessionEnd::CutShort, BOB), (SessionEnd::Stalled, ANN)] {
+        let mut bot = Bot::linked();
+        for link in [ANN, BOB] {
+            bot.receive(link, DataMessage::Status(SUMMARY)).unwrap();
+        }
+        bot.replica.round.on_session_ended(at(0), id(2), end);
+        bot.receive(ANN, upload(&note("a"))).unwrap();
+
+        bot.wait_until(4_999);
+        assert_eq!(accepted(&bot), 1);
+        bot.wait_until(5_000);
+        assert_eq!(bot.session_link(), Some(next));
+        assert_eq!(accepted(&bot), u64::from(next == ANN));
+    }
 }
 
 #[test]
