@@ -87,7 +87,7 @@ impl Rules {
             ),
             "min-yes" => (
                 "the yes votes that a proposal needs at its deadline; auto is one more than the \
-                 tolerated number of malicious voters, and at least 2 if there are two voters",
+                 tolerated number of malicious voters, and at least 2 with several voters",
                 "a number from 1 to 65535, all or auto",
             ),
             "min-available" => (
