@@ -361,7 +361,7 @@ def factoid_operations(n: int, i: int) -> list[Operation]:
             "!forget",
             Stage.WRITE,
             step=message(f"!forget {key(n // 2 + i)}", i),
-            finds=(VALUE, [number(n, n // 2 + i)]),
+            finds=(r"(?<=Forgot `)\d+", [key(n // 2 + i)]),
         ),
     ]
 
