@@ -276,6 +276,7 @@ impl SyncSession {
     }
 
     pub(super) fn on_entry_accepted(&mut self, now: Instant, signed: &SignedEntry) {
+        self.touch(now);
         self.pace.on_entry_accepted(now);
         let blob_length = signed.blob().map_or(0, |blob| blob.length);
         self.extension += TIME_PER_BYTE * (signed.bytes().len() as u32 + blob_length);

@@ -139,6 +139,23 @@ fn silent_session_makes_way_for_a_postponed_neighbour_unless_that_has_stalled() 
 }
 
 #[test]
+fn neighbour_that_uploads_is_not_silent() {
+    let mut bot = Bot::linked();
+    for link in [ANN, BOB] {
+        bot.receive(link, DataMessage::Status(SUMMARY)).unwrap();
+    }
+    let round = &mut bot.replica.round;
+    round.on_session_ended(at(0), id(2), SessionEnd::CutShort);
+
+    bot.wait_until(6_000);
+    bot.receive(ANN, upload(&note("a"))).unwrap();
+    for (ms, link) in [(10_999, ANN), (11_000, BOB)] {
+        bot.wait_until(ms);
+        assert_eq!(bot.session_link(), Some(link));
+    }
+}
+
+#[test]
 fn queued_responses_are_limited() {
     let (mut session, _) = start(0, 0);
     assert_limit(128, || session.enqueue_response(at(0), zeros(1)).is_ok());
