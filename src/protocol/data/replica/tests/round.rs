@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::protocol::data::replica::neighbour_roots::SyncCandidate;
+use crate::protocol::data::replica::round::SessionEnd;
 use crate::protocol::data::replica::round::SyncRoundStep::{
     self, CollectReports, Evaluate, Query, Wait,
 };
@@ -251,6 +252,18 @@ fn neighbours_are_tried_by_support_for_their_root_and_aborted_ones_last() {
         round.set_outcome(next.id, Diverged);
     }
     assert_eq!(round.best_neighbour(&candidates), None);
+}
+
+#[test]
+fn stalled_neighbour_comes_after_one_that_was_cut_short() {
+    // Each id would win a tie in one of the two orders.
+    for (stalled, cut_short) in [(1, 2), (2, 1)] {
+        let mut round = round_with(&[OTHER; 2]);
+        round.on_session_ended(at(0), id(stalled), SessionEnd::Stalled);
+        round.on_session_ended(at(0), id(cut_short), SessionEnd::CutShort);
+        let best = round.best_neighbour(&[candidate(1, 0), candidate(2, 0)]);
+        assert_eq!(best, Some(LinkId(cut_short.into())));
+    }
 }
 
 #[test]

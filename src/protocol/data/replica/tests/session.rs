@@ -139,6 +139,31 @@ fn silent_session_makes_way_for_a_postponed_neighbour_unless_that_has_stalled() 
 }
 
 #[test]
+fn silent_session_does_not_make_way_for_an_outpaced_neighbour() {
+    const CLEO: LinkId = LinkId(3);
+    for (bobs_bytes, next) in [(100_000, BOB), (10_000, ANN)] {
+        let mut bot = Bot::linked();
+        bot.replica.handle_link_up(bot.now, CLEO, id(3));
+        for link in [ANN, BOB, CLEO] {
+            bot.receive(link, DataMessage::Status(SUMMARY)).unwrap();
+        }
+        for (member, bytes, end) in [
+            (2, bobs_bytes, SessionEnd::CutShort),
+            (3, 100_000, SessionEnd::Stalled),
+        ] {
+            let link = LinkId(member.into());
+            let window = bot.replica.fetchers.window_mut(link).unwrap();
+            window.on_response(at(1_000), window.ticket(at(0)), bytes);
+            bot.replica.round.on_session_ended(at(0), id(member), end);
+        }
+
+        bot.receive(ANN, upload(&note("a"))).unwrap();
+        bot.wait_until(5_000);
+        assert_eq!(bot.session_link(), Some(next));
+    }
+}
+
+#[test]
 fn neighbour_that_uploads_is_not_silent() {
     let mut bot = Bot::linked();
     for link in [ANN, BOB] {
