@@ -58,6 +58,9 @@ pub(super) struct Ticket {
 pub(super) struct DownloadWindow {
     bytes: u64,
     is_measured: bool,
+    /// The latest and the highest rate that a sample has shown, in bytes per second.
+    rate: u64,
+    peak_rate: u64,
     /// The delay of a response that does not wait behind others.
     base_delay: Duration,
     /// The part of that which is distance: the shortest delay of the handshake and any response.
@@ -83,6 +86,8 @@ impl Default for DownloadWindow {
         Self {
             bytes: INITIAL_BYTES,
             is_measured: false,
+            rate: 0,
+            peak_rate: 0,
             base_delay: Duration::ZERO,
             round_trip: Duration::ZERO,
             received: 0,
@@ -125,6 +130,12 @@ impl DownloadWindow {
         } else {
             TARGET_DELAY * len / MIN_SAMPLE_BYTES as u32
         }
+    }
+
+    /// Returns `true` if this link is half as fast again as `other` has ever been, so that `other`
+    /// cannot fill a line that the two share. Its present rate may be low because they share one.
+    pub(super) fn has_room_beside(&self, other: &Self) -> bool {
+        other.is_measured && 2 * self.rate > 3 * other.peak_rate
     }
 
     pub(super) fn awaits_comparison(&self) -> bool {
@@ -191,6 +202,11 @@ impl DownloadWindow {
             estimate.min(ticket.window).max(proven)
         };
         self.bytes = bytes.clamp(MIN_BYTES, MAX_BYTES);
+
+        if delivered >= MIN_SAMPLE_BYTES {
+            self.rate = 1_000 * estimate / self.horizon().as_millis() as u64;
+            self.peak_rate = self.peak_rate.max(self.rate);
+        }
     }
 
     /// Forgets the requests of earlier sync sessions, some of which were never sent.
