@@ -169,12 +169,24 @@ impl Replica {
 
     /// Ends the session if it has run out of time (D-14), or should make way for another.
     pub(super) fn expire_session(&mut self) {
-        let Some(session) = &self.session else {
+        let Some(peer) = self.session.as_ref().map(SyncSession::peer) else {
             return;
         };
         let now = self.now.instant;
         let mut others = self.roots.candidates(now, self.entry_count());
-        others.retain(|other| other.id != session.peer() && !self.is_outpaced(other.link));
+        others.retain(|other| other.id != peer && !self.is_outpaced(other.link));
+
+        // The round may never turn to a neighbour with the local root. If every session made way
+        // for it, the round would not end.
+        let is_resumed = self.round.was_ever_postponed(&peer);
+        others.retain(|other| {
+            !(is_resumed
+                && self.round.is_untried(&other.id)
+                && self.matches_local_root(&other.summary))
+        });
+        let Some(session) = &self.session else {
+            return;
+        };
 
         // A download that falls silent returns to a neighbour that it has left. If that one was
         // silent too, the cause may be this bot's own line, and a change would only add to its load.
@@ -197,9 +209,8 @@ impl Replica {
 
         // Only a neighbour's first session in a round makes way for an earlier one, so that the
         // round ends.
-        let is_outpaced = session.pace().is_known(now)
-            && !self.round.was_ever_postponed(&session.peer())
-            && self.is_outpaced(session.link());
+        let is_outpaced =
+            session.pace().is_known(now) && !is_resumed && self.is_outpaced(session.link());
         // A link that is fetching blobs stays busy without its session, so draining gains nothing.
         let awaits_blobs = self
             .fetchers

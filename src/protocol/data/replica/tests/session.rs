@@ -164,6 +164,29 @@ fn silent_session_does_not_make_way_for_an_outpaced_neighbour() {
 }
 
 #[test]
+fn resumed_session_does_not_make_way_for_a_neighbour_with_the_same_root() {
+    let mut bot = Bot::linked();
+    let same = bot.summary();
+    bot.receive(BOB, DataMessage::Status(same)).unwrap();
+    bot.receive(ANN, DataMessage::Status(SUMMARY)).unwrap();
+
+    // Bob confirms the root by his report, so that the round never needs a session with him.
+    bot.replica.round = SyncRound::new(at(0));
+    let query = query(0, 0);
+    bot.replica.round.on_query_sent(at(0), &query);
+    bot.receive(BOB, DataMessage::RootReport(report(2, &query, same)))
+        .unwrap();
+    bot.replica
+        .round
+        .on_session_ended(at(0), id(1), SessionEnd::CutShort);
+
+    assert_eq!(bot.session_link(), Some(ANN));
+    bot.wait_until(10_000);
+    bot.wait_until(30_000);
+    assert!(bot.replica.round.has_outcome(&id(1)));
+}
+
+#[test]
 fn neighbour_that_uploads_is_not_silent() {
     let mut bot = Bot::linked();
     for link in [ANN, BOB] {
